@@ -191,7 +191,7 @@ class BrokerClients:
             proposals=self._proposals,
             reads=self._reads,
             pressure=ClusterAlarms(frozenset()),
-            peer_clocks=PeerClocks(clock=host.clock, send=lambda *_: None, known_state_version=lambda _peer: 0),
+            peer_clocks=PeerClocks(clock=host.clock, send=lambda *_: None),
             leader_calls=self._questions,
             administration=self._questions.administration,
             edge=cast(ExitOnError, OpenEdge()),
@@ -216,7 +216,7 @@ class BrokerClients:
         if rng.random() < self._workload.plain_rate:
             self._use_plain_queue(rng)
         for batcher in (self._publishes, self._commands):
-            batcher.flush(partial(self._add, rng), self.state.machine.version)
+            batcher.flush(partial(self._add, rng))
 
     def probe(self, rng: random.Random) -> None:
         self.propose(self._missing() or batch(CALLER, (QUEUE, b"probe")), rng)

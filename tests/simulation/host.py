@@ -25,9 +25,8 @@ from sybline.replication.peers.peer_directory import PeerDirectory
 from sybline.replication.peers.transport import Link
 from sybline.replication.raft.divergence import Diverged
 from sybline.replication.raft.group_commit import GroupCommit
-from sybline.replication.raft.messages import BadFrame, RaftMessage, encode
+from sybline.replication.raft.messages import BadFrame, HealthReport, RaftMessage, encode
 from sybline.replication.raft.node import CheckpointThresholds
-from sybline.replication.raft.peer_features import PeerFeatures
 from sybline.replication.raft.timing import Timing
 from sybline.state_machine import versions
 from sybline.storage.checkpoints.checkpoint_store import LoadState
@@ -231,10 +230,6 @@ class Host:
             scrub_interval_s=SCRUB_INTERVAL_S if manner.recovers else limits.SCRUB_INTERVAL_S_DEFAULT,
             group_commit=GroupCommit(manner.linger_s, self.clock.monotonic_s),
             awaits_commit=lambda: manner.awaits_commits,
-            features=PeerFeatures(
-                health_reports=lambda _peer: manner.checks_health,
-                incremental_snapshots=lambda peer: (peer + self.life) % 4 != 0,  # the others stand for release 0.4.0
-            ),
             checker=self._checker,
         )
         self.application = application
@@ -453,7 +448,7 @@ class Host:
     def membership(self) -> Membership:
         """Return its process's view of all members."""
         assert self._peer_directory is not None
-        return self._peer_directory.view(lambda _peer: versions.KNOWN, {})
+        return self._peer_directory.view(lambda _peer: versions.KNOWN, {}, lambda _peer: None)
 
     def later(self, delay_s: float, work: Action) -> None:
         """Let the process of this moment do something after a while, if it still lives."""
@@ -531,6 +526,8 @@ class Host:
         self.act(lambda: peer_directory.rejected_by(member, refusal))
 
     def _send(self, peer: int, message: RaftMessage) -> None:
+        if isinstance(message, HealthReport) and not self._manner.checks_health:
+            return  # No later report would correct the one that opens a connection.
         self._checker.sends(self.member, peer, message)
         frame = encode(message)
         if not self._waited_s:

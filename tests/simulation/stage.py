@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from sybline.errors import NotApplied
 from sybline.membership.configuration import MemberChange, MemberInfo, first_configuration
-from sybline.replication.raft.messages import RaftMessage, decode, encode
+from sybline.replication.raft.messages import HealthReport, RaftMessage, decode, encode
 from sybline.replication.raft.node import CheckpointThresholds
 from sybline.storage.identity import Identity
 from sybline.storage.journal import DamagePolicy, Journal
@@ -101,6 +101,8 @@ class Stage:
             self.nodes[member].peer_connected(other)
 
     def _sent(self, member: int, peer: int, message: RaftMessage) -> None:
+        if isinstance(message, HealthReport):
+            return  # One opens each connection, and the schedules count Raft's own messages.
         self.checker.sends(member, peer, message)
         self._under_way.setdefault((member, peer), []).append(encode(message))
 

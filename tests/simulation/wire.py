@@ -1,6 +1,5 @@
 """The sending half of the product's transport, over the simulated network."""
 
-from sybline.state_machine import versions
 from tests.simulation.host import Host
 
 
@@ -18,6 +17,3 @@ class Wire:
 
     def unsent_bytes(self, _peer: int) -> int:
         return 0
-
-    def max_supported_state_version(self, _peer: int) -> int:
-        return versions.KNOWN

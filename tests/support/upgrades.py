@@ -30,7 +30,7 @@ async def replace_program(cluster: Cluster, member: int, release: Release) -> No
 
 
 async def wait_for_common_version(cluster: Cluster) -> None:
-    """Wait for the state version of a new cluster, which a release before 0.11.0 may raise after it is ready."""
+    """Wait for the state version that all members support. The tests of the last release import this."""
 
     async def risen() -> bool:
         seen = await membership(cluster, 1)

@@ -25,7 +25,6 @@ from typing import ClassVar, Final
 
 DISK_ADVICE: Final = "Check the disk and its file system, then start this member again."
 # The `/readyz` response of a removed member starts with this.
-BELOW_FLOOR = "the state is not at a supported version yet"
 REMOVED: Final = "this member was removed from the cluster"
 DIVERGED: Final = "the state of this member differs from that of the majority"
 

@@ -367,7 +367,7 @@ class Sequence:
         for consumer in (each.consumer for each in self.consumers):
             names = [name for name, queue in self.model.queues.items() if queue.held_by(consumer)]
             if len(names) == 1:
-                timeouts_ms = ((consumer, self.replicas.machine.lease_timeout_ms(names[0])),)
+                timeouts_ms = ((consumer, self.replicas.machine.consumer_timeout_ms(names[0])),)
                 self._apply(c.RenewAll(consumer[-8:], consumer, consumer, 15_000, timeouts_ms=timeouts_ms))
 
     def fail_again_and_again(self, rng: Random) -> None:

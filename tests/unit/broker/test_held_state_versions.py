@@ -1,4 +1,4 @@
-"""Everyday work at each earlier state version, whose log rejects later commands and fields as a real member does."""
+"""Everyday work at each state version that can be held, whose log rejects later commands as a real member does."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ from tests.support.python_client import connect
 from tests.support.tenants import confirming, drain, publish
 
 
-@pytest.fixture(params=range(2, versions.KNOWN))  # The client's streams need version 2.
+@pytest.fixture(params=range(versions.FLOOR, versions.KNOWN))
 async def api(request: pytest.FixtureRequest) -> AsyncIterator[Api]:
     async with serving_api(version=request.param) as serving:
         yield serving
@@ -56,7 +56,7 @@ async def test_definitions_are_changed_and_their_export_matches(
     await run("diff", str(file))
 
 
-@pytest.mark.parametrize("version", range(versions.DELIVERY_FEATURES, versions.KNOWN))
+@pytest.mark.parametrize("version", range(versions.FLOOR, versions.KNOWN))
 async def test_amqp_client_declares_binds_and_gets_its_message(version: int) -> None:
     async with serving_amqp(version=version) as amqp:
         channel = await confirming(amqp)

@@ -63,12 +63,11 @@ async def assert_answers(member: Member, questions: list[Question], *, is_restor
         pytest.fail(f"member {member.id}:\n" + "\n".join(differences))
 
 
-async def start_and_upgrade(cluster: Cluster) -> None:
+async def wait_for_version(cluster: Cluster, version: int) -> None:
     async def has_risen() -> bool:
-        return (await membership(cluster, 1)).state_version == versions.KNOWN
+        return (await membership(cluster, 1)).state_version == version
 
-    await cluster.start_and_wait()
-    await wait_until(has_risen, what=f"state version {versions.KNOWN}")
+    await wait_until(has_risen, what=f"state version {version}")
 
 
 def test_every_release_has_stored_data() -> None:
@@ -91,7 +90,7 @@ def test_stored_data_has_cold_files_a_checkpoint_and_a_log_after_it(release: str
         assert b"recent-orders" in b"".join(each.read_bytes() for each in files.glob("log-*"))
         pages = b"".join(each.read_bytes() for each in (checkpoint, *files.glob("pages-*")))
         assert (b"old-orders" in pages, b"recent-orders" in pages) == (True, False)
-        assert any(files.glob("mirror-*")) == (manifest.state_version >= versions.MIRRORS)
+        assert any(files.glob("mirror-*")) == (release in since(6))
     assert compressing == {1, 2}
 
 
@@ -112,12 +111,18 @@ def test_restored_member_has_the_state_digest_of_its_release(release: str, name:
 
 
 @pytest.mark.parametrize("release", since(1))
-async def test_killed_cluster_upgrades_with_all_its_contents(release: str, tmp_path: Path) -> None:
+async def test_killed_cluster_upgrades_with_all_its_contents_even_before_the_third_member_returns(
+    release: str, tmp_path: Path
+) -> None:
     manifest = load_expected(release)
     with manifest.cluster(tmp_path) as cluster:
-        await start_and_upgrade(cluster)
-        for member in cluster.members.values():
-            await assert_answers(member, manifest.reads)
+        await cluster.restart(1, 2)
+        await wait_for_version(cluster, versions.FLOOR)
+        for number in (1, 2):
+            await assert_answers(cluster[number], manifest.reads)
+        await cluster.restart(3)
+        await wait_for_version(cluster, versions.KNOWN)
+        await assert_answers(cluster[3], manifest.reads)
         await assert_answers(cluster[1], manifest.changes)
         for number in cluster.members:
             metrics = await cluster.metrics(number)
@@ -132,7 +137,8 @@ async def test_backup_restores_with_all_its_contents(release: str, name: str, tm
     store = Store(str(manifest.unpack(BACKUPS, tmp_path) / name))
     with Cluster(tmp_path / "restored", members=1, settings=manifest.environment()) as cluster:
         succeeded(await store.restore(cluster[1], *key_flags(tmp_path, name)))
-        await start_and_upgrade(cluster)
+        await cluster.start_and_wait()
+        await wait_for_version(cluster, versions.KNOWN)
         await assert_answers(cluster[1], manifest.reads + manifest.changes, is_restored=True)
 
 

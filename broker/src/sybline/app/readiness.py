@@ -1,9 +1,8 @@
 """Decides whether a running member is ready for clients (C-7)."""
 
 from sybline import limits
-from sybline.errors import BELOW_FLOOR, REMOVED
+from sybline.errors import REMOVED
 from sybline.replication.member import Member
-from sybline.state_machine.versions import FLOOR
 
 
 def why_not_ready(member: Member) -> str:
@@ -18,15 +17,15 @@ def why_not_ready(member: Member) -> str:
     if status.unready_reason:
         return status.unready_reason
     if status.leader is None:
-        return "no leader is known"
+        return member.why_below_floor() or "no leader is known"
     if not status.formed:
         return "the cluster has not formed yet: all its initial members must connect once"
     # A running member is always a few entries behind, because entries are applied after they arrive.
     to_apply = max(status.last_index, status.leader_commit) - status.applied_index
     if not status.has_caught_up or to_apply > limits.CAUGHT_UP_LAG_ENTRIES_MAX:
         return "catching up with what the leader has committed"
-    if member.machine.version < FLOOR:
-        return BELOW_FLOOR
+    if reason := member.why_below_floor():
+        return reason
     if not member.machine.is_bootstrapped:
         return "the first administrator is not created yet"
     return ""

@@ -5,7 +5,6 @@ An immutable file that an earlier backup has verified is not read again, as long
 
 import asyncio
 import contextlib
-import re
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -24,8 +23,6 @@ from sybline.storage.identity import Identity
 from sybline.v1 import backups_pb2 as pb
 
 _CHECKSUM_SPEEDUP: Final = 8  # Comparing a chunk costs the member no network and little time on its event loop.
-# Release 0.6.0 gives a segment this id, which stays the same if a disk that was rolled back continues it differently.
-_AMBIGUOUS_ID: Final = re.compile(r"log-\S+ [0-9a-f]{8}-\d+")
 
 
 class RateLimiter:
@@ -184,7 +181,7 @@ class SnapshotCopy:
 
     async def _reuse(self, earlier: BackedUpFile | None, file: pb.SnapshotFile) -> BackedUpFile | None:
         """Return an earlier copy if it has the same content as the member's file, and its chunks are still stored."""
-        if earlier is None or not file.content_id or _AMBIGUOUS_ID.fullmatch(f"{file.name} {file.content_id}"):
+        if earlier is None or not file.content_id:
             return None
         if (earlier.content_id, sum(size for _, size in earlier.chunks)) != (file.content_id, file.bytes):
             return None

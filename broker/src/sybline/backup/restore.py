@@ -77,16 +77,14 @@ class Restoration:
         """
         settings, files = self.loaded.settings, RealFiles()
         identity = Identity(settings.member.cluster_id, settings.member.id or generate_member_id(files))
-        own = member_settings(settings, None, earlier_secrets=())
+        own = member_settings(settings, None)
         alone = first_configuration(
             [MemberInfo(identity.member, own.name, own.address, voter=True)],
             generate_cluster_uid(secrets.SystemRandom()),
             voters_awaited=self.voters,
         )
         if manifest is not None:
-            # Under a held state version, the ids of the messages would change when it rises.
-            has_own_ids = max(manifest.state_version, self._initial_version) >= versions.HISTORY_MARKS
-            origin = ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index, has_own_ids)
+            origin = ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index, has_own_ids=True)
             alone = msgspec.structs.replace(alone, origin=origin)
         result = {
             "backup": manifest.summary() if manifest else None,
@@ -116,10 +114,6 @@ class Restoration:
             raise BackupError(str(error)) from error
         return result
 
-    @property
-    def _initial_version(self) -> int:
-        return min(versions.KNOWN, self.loaded.settings.member.max_state_version or versions.KNOWN)
-
     def _report_expiring_messages(self, journal: Journal) -> dict[str, Any]:
         machine, now_ms = load_state(journal), SystemClock().wall_ms()
         found = [each for number in machine.queue_names() for each in machine.count_expiring(number, now_ms)]
@@ -147,11 +141,7 @@ class Restoration:
         by replaying the whole log.
         """
         check_version(manifest)
-        settings, version = self.loaded.settings, self._initial_version
-        if self.suspends_expiry and max(version, manifest.state_version) < SuspendExpiry.since:
-            raise BackupError(
-                f"--suspend-expiry needs state version {SuspendExpiry.since}; remove member.max_state_version"
-            )
+        settings = self.loaded.settings
         hasher = PasswordHasher(
             pepper=settings.passwords.pepper.get_secret_value().encode(),
             earlier_peppers=[each.encode() for each in self.loaded.earlier_secrets.get("passwords.pepper", ())],
@@ -166,6 +156,7 @@ class Restoration:
                 password = load_or_create_password_file(admin.password_file)
             hashed = asyncio.run(hasher.hash(password, deadline_s=_HASHING_S)) if password else None
         suspension = [SuspendExpiry()] if self.suspends_expiry else []
+        version = min(versions.KNOWN, settings.member.max_state_version or versions.KNOWN)
         return RaiseVersion(version), *suspension, ResetAccess(admin.username, hashed)
 
 

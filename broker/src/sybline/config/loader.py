@@ -56,8 +56,8 @@ PLAIN_TEXT_WARNING = "TLS is off: clients and members communicate in plaintext"
 def optional_config_path(file: Path) -> Path:
     """Return the path of `FILE.optional`, which supplements the configuration file `FILE`.
 
-    Its unknown keys are warnings, and older releases do not read it at all. So a tool such as the operator can provide
-    new settings without knowing which release a member runs.
+    Its unknown keys are warnings. So a tool such as the operator can provide new settings without knowing which
+    release a member runs.
     """
     return Path(f"{file}.optional")
 
@@ -112,7 +112,7 @@ class LoadedSettings:
     source: Source
     content: ConfigContents = field(repr=False)
     # For each secret with surrounding whitespace, the values that release 0.1.0 may have read: first from this source,
-    # then from the other kind (variable or file). Stored hashes and members of that release still use them.
+    # then from the other kind (variable or file). Stored hashes still use them.
     earlier_secrets: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
 
     @property

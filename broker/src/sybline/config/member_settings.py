@@ -1,7 +1,6 @@
 """Builds the replication settings from a member's configuration and the files that it names."""
 
 import socket
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -25,11 +24,8 @@ SEED_ID: Final = 1  # The id of the member that bootstraps a cluster alone. All 
 VOTERS_NAME: Final = "voters"  # The name of the file beside `member.bootstrap_seed_file`.
 
 
-def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secrets: Sequence[str]) -> MemberSettings:
+def member_settings(settings: Settings, tls: "PeerTls | None") -> MemberSettings:
     """Return the replication settings.
-
-    Release 0.1.0 kept whitespace around the peer secret. `earlier_secrets[0]`, if any, is that untrimmed form, which
-    members of that release still use.
 
     Raises:
         OSError: a seed file cannot be read.
@@ -49,7 +45,6 @@ def member_settings(settings: Settings, tls: "PeerTls | None", *, earlier_secret
         listen_host=settings.listen.host,
         listen_port=settings.listen.peer_port,
         secret=settings.peer.secret.get_secret_value().encode(),
-        earlier_secret=earlier_secrets[0].encode() if earlier_secrets else b"",
         timing=Timing(settings.raft.election_timeout_s, settings.raft.heartbeat_s),
         checkpoint=CheckpointThresholds(entries=settings.raft.checkpoint_entries),
         journal=journal_options(settings),
@@ -73,8 +68,6 @@ def _is_bootstrap_member(path: Path | None, name: str) -> bool:
 
 def _read_required_voters(seed_file: Path | None) -> int:
     """Return how many voters a newly bootstrapped cluster needs before it accepts publishes; 0 means no minimum.
-
-    The number has its own file, because release 0.1.0 accepts only the member name in the seed file.
 
     Raises:
         OSError: the file exists but cannot be read.

@@ -14,6 +14,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, SecretStr, StringCo
 
 from sybline import limits
 from sybline.addresses import check_host_name, check_ipv6, split_address
+from sybline.state_machine.versions import FLOOR
 from sybline.util.choices import to_choice
 from sybline.util.durations import to_seconds
 from sybline.util.text import trim
@@ -368,7 +369,12 @@ QueueDeliveries: TypeAlias = Annotated[
     AllowedValues(f"a whole number from 1 to {limits.QUEUE_NUMBER_MAX}"),
 ]
 StateVersion: TypeAlias = Annotated[
-    int | None, Field(ge=11, le=1_000), AllowedValues("a state version from 11 to 1000")
+    int | None,
+    Field(ge=FLOOR, le=1_000),
+    AllowedValues(
+        f"a state version from {FLOOR} to 1000; to end a hold at a lower one, remove it from all members before the "
+        "upgrade"
+    ),
 ]
 BodyBytes: TypeAlias = Annotated[
     int,

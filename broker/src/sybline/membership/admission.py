@@ -52,6 +52,7 @@ class AdmissionContext:
     known: AbstractSet[int]
     is_authenticated: bool = True  # whether members authenticate, with a secret or with certificates
     state_version: int = 1  # the effective version of the replicated state
+    floor: int = 1  # the version that every peer must know, even while the state is older
 
 
 def check_admission(context: AdmissionContext, peer: Introduction) -> Rejection | None:
@@ -67,6 +68,13 @@ def check_admission(context: AdmissionContext, peer: Introduction) -> Rejection 
         text = (
             f"member {peer.member} knows the replicated state up to version {peer.known_state_version}, and the "
             f"cluster uses version {context.state_version}: start a newer version of Sybline there"
+        )
+        return Rejection(RejectionKind.OTHER, text)
+    if peer.known_state_version < context.floor:
+        text = (
+            f"member {peer.member} is too old for a rolling upgrade: it knows state version "
+            f"{peer.known_state_version}, and member {own.member} needs {context.floor}. Take a backup, stop all "
+            f"members, and start them all on the new release; or start member {own.member} on the old one again"
         )
         return Rejection(RejectionKind.OTHER, text)
     if peer.is_blank and configuration.cluster_uid:

@@ -115,11 +115,10 @@ class Configuration(Struct, frozen=True, omit_defaults=True):
     cluster_uid: int
     members: tuple[MemberInfo, ...]  # in the order in which they joined
     # A new cluster rejects messages until it has this many voters, because all of them could be lost with its first
-    # disk. From then on it stays 0, whatever happens to the members. Members of release 0.1.0 do not know this field
-    # and drop it.
+    # disk. From then on it stays 0, whatever happens to the members.
     voters_awaited: int = 0
-    origin: ClusterOrigin | None = None  # For backups (ADR-0018) and ids. Members up to release 0.3.0 drop it.
-    earlier_origins: tuple[ClusterOrigin, ...] = ()  # Those of `origin`. Members up to release 0.10.0 drop them.
+    origin: ClusterOrigin | None = None  # For backups (ADR-0018) and ids.
+    earlier_origins: tuple[ClusterOrigin, ...] = ()  # Those of `origin`.
 
     @property
     def origins(self) -> tuple[ClusterOrigin, ...]:

@@ -82,8 +82,7 @@ class MemberView(Struct, frozen=True):
     lag_entries: int  # entries of the leader's log that it lacks
     heard_age_s: float  # age of the newest heartbeat that it acknowledged; inf if none or unknown
     connected: bool
-    # The newest state version that it supports; 0 if it is not connected, or if an older leader was asked.
-    known_state_version: int = 0
+    known_state_version: int = 0  # the newest that it supports; 0 if it is not connected
     clock_skew_ms: int | None = None  # how far its wall clock is ahead of the observer's; None if unknown
     problems: tuple[str, ...] = ()  # why it reports itself as unhealthy; values of `HealthProblem`
     integrity: Integrity | None = None  # None if it has sent no report

@@ -36,7 +36,7 @@ from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.commands import AnyCommand
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply
-from sybline.state_machine.versions import needs_upgrade
+from sybline.state_machine.versions import FLOOR, needs_upgrade
 from sybline.storage.checkpoints.checkpoint import SavedState
 from sybline.storage.data_directory import is_initialised
 from sybline.storage.journal import COMMAND, DamagePolicy, Entry, Journal
@@ -162,7 +162,8 @@ class Member(ReplicatedLog):
     async def propose(self, command: AnyCommand, *, deadline_s: float) -> AnyReply:
         """Replicate, apply here, and return the reply; see `ReplicatedLog`."""
         engine = self._engine_unless_excluded()
-        await engine.state_version.wait_for_floor(deadline_s=deadline_s)
+        if engine.state.machine.version < FLOOR:
+            await engine.state_version.wait_for_floor(deadline_s=deadline_s)
         if needs_upgrade(command, engine.state.machine.version):
             await engine.state_version.wait_for(command, deadline_s=deadline_s)
         return await engine.propose(command, deadline_s=deadline_s)
@@ -177,7 +178,8 @@ class Member(ReplicatedLog):
     async def barrier(self, *, deadline_s: float, note: bytes = b"") -> bytes:
         """Return once everything acknowledged before this call is applied here; see `ReplicatedLog`."""
         engine = self._engine_unless_excluded()
-        await engine.state_version.wait_for_floor(deadline_s=deadline_s)
+        if engine.state.machine.version < FLOOR:
+            await engine.state_version.wait_for_floor(deadline_s=deadline_s)
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         request = engine.reads.add(note=note, deadline_s=deadline_s, future=future)
         engine.turns.wake()
@@ -234,8 +236,7 @@ class Member(ReplicatedLog):
 
     async def ask_leader_membership(self, *, deadline_s: float) -> Membership:
         """Return the leader's view, confirmed by a quorum after this call; see `ReplicatedLog`."""
-        engine = self._running_engine()
-        return engine.with_alarms(await engine.administration.fetch_leader_view(deadline_s=deadline_s))
+        return await self._running_engine().administration.fetch_leader_view(deadline_s=deadline_s)
 
     async def change_members(
         self, change: MemberChange, *, expected_version: int, force: bool = False, deadline_s: float
@@ -383,6 +384,10 @@ class Member(ReplicatedLog):
     @property
     def machine(self) -> StateMachine:
         return self.current_machine()
+
+    def why_below_floor(self) -> str:
+        """Return why this member only replays its log, or "" if its state is recent enough to serve."""
+        return self._running_engine().state_version.why_below_floor()
 
     @property
     def peer_port(self) -> int:

@@ -23,7 +23,7 @@ from sybline.membership.problems import HealthProblem
 from sybline.replication.calls.leader_route import PeerSender, send_message
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.counters import Counters
-from sybline.replication.raft.messages import DigestReport, DigestRequest, WitnessReport
+from sybline.replication.raft.messages import DigestReport, DigestRequest
 from sybline.replication.raft.node import RaftNode
 from sybline.replication.witnesses import Confirmation, independent_witnesses
 from sybline.state_machine import versions
@@ -77,7 +77,7 @@ class StateCheck:
         self._evidence = node.journal.divergence_evidence_store()
         self._newest = (0, 0)  # the term and the number of the newest round
         self._round: _Round | None = None
-        self._reports: dict[int, WitnessReport] = {}  # the latest of each peer; it may arrive before its request
+        self._reports: dict[int, DigestReport] = {}  # the latest of each peer; it may arrive before its request
         # Members that restart often must not check the same windows each time.
         self._cursor = Cursor(node.journal.last)
         self._is_reported = False  # the current series of mismatches
@@ -131,7 +131,7 @@ class StateCheck:
         """Handle a peer's message."""
         if isinstance(message, DigestReport):
             self._reports = {each: report for each, report in self._reports.items() if each in self._node.others}
-            self._reports[peer] = WitnessReport(*msgspec.structs.astuple(message))
+            self._reports[peer] = message
             self._compare_digests()
         elif (message.term, message.number) > self._newest:
             self._end_round()
@@ -160,7 +160,7 @@ class StateCheck:
         digest = hashlib.sha256(b"".join(state_slice.parts)).digest()
         self._round = _Round(request, state_slice, {node.member: digest})
         report = request.term, request.number, request.index, RELEASE, digest
-        self._broadcast(DigestReport(*report), WitnessReport(*report, self._copy_of, self._disputed_cursor))
+        self._broadcast(DigestReport(*report, self._copy_of, self._disputed_cursor))
         self._compare_digests()
 
     def _read_state_slice(self, start: Cursor) -> StateSlice | None:
@@ -174,10 +174,9 @@ class StateCheck:
             self._has_failed = True
             return None
 
-    def _broadcast(self, message: DigestRequest | DigestReport, extended: WitnessReport | None = None) -> None:
-        """Send a message to all peers that can read it, or `extended` to those that can read that."""
+    def _broadcast(self, message: DigestRequest | DigestReport) -> None:
         for peer in self._node.others:
-            send_message(self._wire, peer, extended or message)
+            send_message(self._wire, peer, message)
 
     def _end_round(self) -> None:
         """Finish a comparison round, and report any mismatch. A differing slice is rechecked until it matches."""
@@ -288,8 +287,8 @@ class StateCheck:
 
     def _may_fence(self) -> bool:
         is_one_release = all(report.release == RELEASE for report in self._reports.values())
-        is_upgraded = self._state.machine.version >= versions.INTEGRITY_CHECKS
-        return is_one_release and is_upgraded and self._node.is_configuration_committed
+        is_serving = self._state.machine.version >= versions.FLOOR
+        return is_one_release and is_serving and self._node.is_configuration_committed
 
     def _fence(self, lost: _Round) -> None:
         self._write_divergence_file(self._evidence.mark_diverged)

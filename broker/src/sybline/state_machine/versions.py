@@ -14,11 +14,11 @@ from typing import ClassVar, Final, NamedTuple
 from msgspec import NODEFAULT, Struct, structs
 
 FIRST: Final = 1  # The version of release 0.1.0, whose members announce none.
-FLOOR: Final = 11  # No command of a client is proposed below it. Earlier versions are only replayed.
+FLOOR: Final = 11  # That of the last release. Below it, a member only replays, and every peer must know it.
 KNOWN: Final = 12  # The newest version that this program knows.
 
-# Each rule is the version from which it applies. The behaviour before it stays, because every release upgrades directly
-# to this one and replays its log.
+# Each rule is the version from which it applies. The behaviour before it stays, because this release replays the log of
+# every earlier one. Only the state machine and the readers of stored data may use the rules up to FLOOR.
 
 # --- release 0.2.0 ---
 EXTERNAL_SESSIONS: Final = 2  # Sessions may be kept in Redis.
@@ -40,7 +40,6 @@ FLEET_LIMITS: Final = 3  # There can be more sessions and consumers, and evictio
 VHOSTS: Final = 4  # The state has virtual hosts and policies (V-1 to V-7).
 HEADERS_EXCHANGES: Final = 4  # There are headers and consistent-hash exchanges.
 BINDING_ARGUMENTS: Final = 4  # Bindings keep their arguments.
-WIDER_OPTIONS: Final = 4  # Queues can have 255 priorities, a length limit of 0, and an empty dead-letter routing key.
 LARGE_TOPOLOGIES: Final = 4  # There can be more than 1,000 exchanges, and bindings of one key.
 QUEUES_TAKE_TURNS: Final = 4  # Queues take turns within each kind of work of a tick.
 WAIT_LISTS: Final = 4  # Parked dead letters wait for an event instead of being polled (D-4).
@@ -60,22 +59,15 @@ ENDLESS_CONNECTION_LEASES: Final = 4  # The leases of a connection are renewed w
 DEFERRED_SESSION_CLEANUP: Final = 4  # Ticks remove the sessions and queues that one entry leaves (U-3).
 USER_GENERATIONS: Final = 4  # A new user does not share the deduplication of a deleted one of its name (U-3).
 DISABLED_AFTER_RESTORE: Final = 4  # A restore disables the users that a controller manages (M-6).
-FREE_NAMES: Final = 4  # Names may be `*`, and have commas and surrounding white space (Z-2).
-IMPORTED_HASHES: Final = 4  # Members verify RabbitMQ's password hashes (U-6).
 COPY_HEADERS: Final = 4  # The headers CC and BCC have further routing keys.
-ACTIVITY_REPORTS: Final = 4  # All members report their connections and rates.
 
 # --- release 0.5.0 ---
-INCREMENTAL_SNAPSHOTS: Final = 5  # A member that announces this version can receive them, whatever the state's is.
-FLUSH_REQUESTS: Final = 5  # Likewise, it understands a follower's `FlushRequest`.
-HEADROOM_REPORTS: Final = 5  # Likewise, it understands a `HeadroomReport`.
 SHARES: Final = 5  # Virtual hosts have `max_share`, and each shared maximum has a reserve (V-8).
 COUNTED_HEADERS: Final = 5  # Headers count toward `max_bytes` of a virtual host (V-4).
 DEAD_LETTER_LANES: Final = 5  # A parked dead letter holds back only those with its route (D-11).
 NACKS_ARE_REJECTIONS: Final = 5  # A skip that fails a publish is counted as a rejection (F-7).
 KEPT_EXCHANGES: Final = 5  # A redeclared auto-delete exchange outlives the queues of a dead member.
 COPIES_TRAVEL_TOGETHER: Final = 5  # CC and BCC keys apply at every exchange of a route, and to dead letters.
-EXCHANGE_ARGUMENTS: Final = 5  # Members list all arguments that an exchange was declared with.
 JOINED_PUBLISHES: Final = 5  # Neighbouring publishes of a batch share a run, whatever their sizes and their queue.
 BISECTED_OVERFLOW: Final = 5  # The part of a frame that fits is found by one bisection for each full queue (T-1).
 MOVED_MESSAGES: Final = 5  # A message from another broker enters one queue, and keeps its exchange and key (P-10).
@@ -91,13 +83,8 @@ LOST_MESSAGES: Final = 6  # Messages without any good copy can be discarded (ADR
 RESUMED_CONSUMERS: Final = 6  # A consumer's next RPC takes over its leases, on any member (T-12).
 STANDBY_READERS: Final = 6  # A replaced reader takes its name back once that is vacant (T-13).
 PURGE_IN_ANY_STATE: Final = 6  # A purge by ids removes delayed and parked messages, and leased ones on request.
-REPAIRS: Final = 6  # A member that announces this version sends its copies to a damaged peer (ADR-0034).
 MONOTONIC_PERMISSIONS: Final = 6  # Adding a deny or removing a grant never allows more.
-MIRRORS: Final = 6  # A member keeps second copies of its vote and its checkpoint (ADR-0043).
-LOG_REPORTS: Final = 6  # Peers exchange entries without a leader, to recover damaged logs (ADR-0035).
-# Peers understand checksums of entries, state digests and `FullSnapshotRequest` (ADR-0036).
-INTEGRITY_CHECKS: Final = 6
-HEALTH_REPORTS: Final = 6  # A member that announces this version understands a `HealthReport`.
+INTEGRITY_CHECKS: Final = 6  # Members compare digests of the state (ADR-0036).
 RETENTION_GRACE: Final = 6  # A lowered retention spares the existing messages for a grace period (ADR-0038).
 RETAINED_HEADERS: Final = 6  # Headers count toward the retention by bytes of a stream, also those of dead letters.
 CHANGE_BATCHES: Final = 6  # Changes of policies, options and bindings can take effect in one entry (ADR-0038).
@@ -110,17 +97,13 @@ UNIQUE_JOBS: Final = 7  # A queue can drop a publish whose unique key is taken (
 GROUP_LIMITS: Final = 7  # Groups have rates and exceptions, and a command can carry only a change (F-20, F-21).
 ACKS_OF_DELETED: Final = 7  # A queue remembers the messages that were deleted while a consumer had them (N-9).
 CONSUMER_TIMEOUTS: Final = 7  # The consumer timeout applies to gRPC consumers and fetches too (L-11).
-MEMBER_DRAINS: Final = 7  # A member that announces this version drains AMQP when DrainMember asks it to.
 ERROR_TEXTS: Final = 7  # A nack or reject can carry an error text, which stays with its message (N-10).
-WITNESS_REPORTS: Final = 7  # A member that announces this version understands a `WitnessReport`.
 TERM_STARTS: Final = 7  # The state identifies the first command of each recent term, for backups (ADR-0047).
 LASTING_TOTALS: Final = 7  # Message totals keep the counts of deleted queues, and count a publish once.
-FILE_ORIGINS: Final = 7  # New segments and cold files name the cluster's UID (ADR-0046).
 
 # --- release 0.8.0 ---
 ERROR_BUDGET: Final = 8  # The error texts of all queues share one budget (N-10).
 JOB_DEFAULTS: Final = 8  # A queue in use can get a dead-letter queue, and the defaults for jobs.
-JOB_FIGURES: Final = 8  # Members report the figures of each job name to the leader (ADR-0056).
 ROUTING_WHEN_DUE: Final = 8  # A delayed exchange holds a message, and routes it when it is due.
 SCHEDULES: Final = 8  # A queue accepts each occurrence of a periodic job once (F-25).
 LATE_ACKS_WHILE_WAITING: Final = 8  # A late ack also counts for a message that is blocked or in a backoff (L-6).
@@ -157,7 +140,6 @@ NUMBERED_PUBLISHES: Final = 10  # An AMQP client can number its messages, so tha
 # --- release 0.11.0 ---
 CLOSE_REASONS: Final = 11  # An administrator can say why a connection is closed (S-11).
 GROWING_ALLOWANCE: Final = 11  # Each acked suspect lets a worker have more of the others (N-14).
-HISTORY_MARKS: Final = 11  # Positions that clients keep name their history (T-17).
 RESUMED_WORKERS: Final = 11  # The connections of a worker pass exclusive queues on, and no drain waits for it (T-16).
 GUARDED_REVOCATIONS: Final = 11  # Storing a Celery revocation needs the permission to send commands.
 SHARED_PRODUCER_PAGES: Final = 11  # A page holds several producers. Earlier releases would reorder them together.

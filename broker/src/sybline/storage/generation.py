@@ -49,7 +49,7 @@ from sybline.storage.log.segment import (
 )
 from sybline.storage.mirrors import MIRROR_PREFIX
 
-# An empty file while the log is being recovered. Release 0.5.0, which would ignore the vote floor, rejects it.
+# An empty file while the log is being recovered.
 RECOVERING_NAME = "RECOVERING"
 
 

@@ -189,7 +189,7 @@ class Snapshot:
     def read_file(self, name: str, offset: int, size: int) -> bytes:
         """Return a range of one file. Any thread may call this. The result is valid if `is_open` holds afterwards.
 
-        The header names no UID, because a restore founds a new cluster, and so that earlier releases can take backups.
+        The header names no UID, because a restore founds a new cluster.
 
         Raises:
             OSError: the file is unreadable or too short, or was replaced by another one.

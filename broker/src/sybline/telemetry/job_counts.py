@@ -22,7 +22,7 @@ ACKED, REPUBLISHED, REQUEUED, FAILED, UNKNOWN = range(5)
 # Each histogram has the count of each bucket, and then the sum of each. The sums make the percentiles more exact.
 WAIT: Final = 5
 RUN: Final = WAIT + 2 * BUCKETS
-# The sums of squares come last, because members of release 0.8.0 lack them. Their units keep them within 64 bits.
+# The sums of squares come last. Their units keep them within 64 bits.
 _SQUARES: Final = {WAIT: RUN + 2 * BUCKETS, RUN: RUN + 3 * BUCKETS}
 _SQUARE_UNITS: Final = (*(max(1, each // 1_000) ** 2 for each in BOUNDS_MS), (10 * MINUTE_MS) ** 2)
 _TOTALS: Final = RUN + 4 * BUCKETS
@@ -108,7 +108,7 @@ def p95_ms(totals: Sequence[int], at: int) -> int:
     counts, sums_ms = read_histogram(totals, at)
     bucket, below = _find_percentile(counts, 95)
     count, mean_ms = counts[bucket], sums_ms[bucket] / counts[bucket]
-    squares = totals[_SQUARES[at] + bucket] * _SQUARE_UNITS[bucket] if len(totals) >= _TOTALS else 0
+    squares = totals[_SQUARES[at] + bucket] * _SQUARE_UNITS[bucket]
     variance = max(0.0, squares / count - mean_ms**2)
     return round(min((mean_ms + math.sqrt(variance * below / (count - below)), *BOUNDS_MS[bucket : bucket + 1])))
 

@@ -1,7 +1,6 @@
 """Metrics on the usage and limits of virtual hosts, and the `vhost` label.
 
-The default virtual host has no label, which keeps its series compatible with earlier releases. In a query, `vhost=""`
-selects it.
+The default virtual host has no label. In a query, `vhost=""` selects it.
 """
 
 from collections.abc import Iterable

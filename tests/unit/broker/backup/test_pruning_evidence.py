@@ -90,7 +90,7 @@ def test_few_chunks_are_looked_up_without_listing_all(monkeypatch: pytest.Monkey
         store.put(Repository.chunk_key(UID, name), b"")
     for expected, is_listed in ((2, False), (1_000, True)):
         store.requests.clear()
-        assert [*stored_chunks.StoredChunks(Repository(store), UID, expected).queue_info(names[:2])] == names[1:2]
+        assert [*stored_chunks.StoredChunks(Repository(store), UID, expected).look_up(names[:2])] == names[1:2]
         assert (store.requests["listed"] > 100) == is_listed
 
 

@@ -10,8 +10,7 @@ from structlog.testing import capture_logs
 from sybline.config import common, validate_settings_tree
 from sybline.config.common import COMMON_KEYS, EffectiveSettings, check_value
 from sybline.queue_options.setting_names import documented_setting_name
-from sybline.service.context import InvalidSetting, SettingSource
-from sybline.state_machine import versions
+from sybline.service.context import InvalidSetting
 from sybline.state_machine.commands import AdoptSettings, ChooseSettings
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Done, Reason, Rejected
@@ -88,12 +87,6 @@ async def test_local_settings_overridden_by_the_cluster_are_logged_at_startup_an
         ("settings_outweighed", ["b"]),
         ("settings_agree_with_cluster", None),
     ]
-
-
-def test_members_use_local_values_until_the_state_version_supports_cluster_wide_settings() -> None:
-    member = Member(Replicas(version=versions.FIRST), lease_s=7)
-    assert member.settings.lease_ms() == 7_000
-    assert {each.source for each in member.settings.list_settings()} == {SettingSource.MEMBER}
 
 
 def test_invalid_value_stored_by_another_release_is_ignored() -> None:

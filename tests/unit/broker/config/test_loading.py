@@ -92,7 +92,7 @@ VALUES = {  # as written: as shown again
     "member.id": ("7", "7"),
     "member.name": ("broker-0", "broker-0"),
     "member.bootstrap_seed_file": ("/etc/sybline/seed", "/etc/sybline/seed"),
-    "member.max_state_version": ("5", "5"),
+    "member.max_state_version": ("500", "500"),
     "member.recovery_file": ("/etc/sybline/recovery", "/etc/sybline/recovery"),
     "member.address": ("[fd00::7]:1111", "[fd00::7]:1111"),
     "member.cluster_id": ("orders", "orders"),

@@ -44,6 +44,17 @@ def test_peer_that_does_not_support_the_clusters_state_machine_version_is_reject
     )
 
 
+def test_peer_below_the_floor_is_rejected_with_the_remedy_even_if_it_knows_the_state_version() -> None:
+    seen = replace(view(), state_version=10, floor=11)
+    assert check_admission(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=11)) is None
+    refusal = check_admission(seen, Introduction(2, cluster_uid=77, version=1, known_state_version=10))
+    assert refusal is not None
+    assert refusal.text == (
+        "member 2 is too old for a rolling upgrade: it knows state version 10, and member 1 needs 11. Take a backup, "
+        "stop all members, and start them all on the new release; or start member 1 on the old one again"
+    )
+
+
 def kind(seen: AdmissionContext, peer: Introduction) -> RejectionKind | None:
     refusal = check_admission(seen, peer)
     return None if refusal is None else refusal.kind

@@ -197,9 +197,17 @@ async def test_every_call_times_out_without_a_majority(tmp_path: Path) -> None:
         assert len(engine_of(leader).proposals) == len(engine_of(leader).reads) == 0
 
 
+async def follower_left_alone(group: Group) -> Member:
+    """Return a member whose proposals stay pending, because it has served and then lost its peers."""
+    member, other = await group.followers()
+    await member.barrier(deadline_s=DEADLINE_S)
+    await group.stop(number_of(other), number_of(await group.leader()))
+    return member
+
+
 async def test_proposals_above_the_pending_limit_are_rejected_at_once(tmp_path: Path) -> None:
-    async with running(Group(tmp_path), 1) as group:
-        member = group.running[1]
+    async with running(Group(tmp_path)) as group:
+        member = await follower_left_alone(group)
         body = b"x" * (4 * limits.MIB)
         root = Root()
         calls = [asyncio.create_task(member.propose(root.message(body), deadline_s=60)) for _ in range(20)]
@@ -214,8 +222,8 @@ async def test_proposals_above_the_pending_limit_are_rejected_at_once(tmp_path: 
 
 
 async def test_rejected_command_is_freed_without_garbage_collection(tmp_path: Path) -> None:
-    async with running(Group(tmp_path), 1) as group:
-        member = group.running[1]
+    async with running(Group(tmp_path)) as group:
+        member = await follower_left_alone(group)
         message = Root().message(b"x" * (4 * limits.MIB))
         waiting = [member.propose_nowait(message, deadline_s=60) for _ in range(20)]
         gc.disable()  # it runs seldom in a member

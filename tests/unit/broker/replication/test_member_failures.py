@@ -235,15 +235,11 @@ async def test_leader_that_stops_transfers_to_the_follower_without_an_alarm(
         assert [leader.status().leader] == followers
 
 
-async def test_alarms_are_added_to_the_view_of_a_leader_that_does_not_report_them(
-    tmp_path: Path, low_disks: set[int], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_follower_gets_the_alarms_with_the_view_of_the_leader(tmp_path: Path, low_disks: set[int]) -> None:
     async with running(Group(tmp_path)) as group:
-        leader = await group.leader()
         asking, low = await group.followers()
         low_disks.add(number_of(low))
         await until_alarms_are_known(group, low_disks)
-        monkeypatch.setattr(engine_of(leader), "with_alarms", lambda view: view)
         view = await asking.ask_leader_membership(deadline_s=DEADLINE_S)
         assert {each.info.id for each in view.members if each.alarms} == low_disks
 

@@ -87,6 +87,7 @@ def build_node(journal: Journal, sent: list[tuple[int, RaftMessage]]) -> RaftNod
     )
     for peer in (2, 3):
         node.peer_connected(peer)
+    sent.clear()  # the health reports that open each connection
     return node
 
 

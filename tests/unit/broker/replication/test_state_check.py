@@ -12,9 +12,7 @@ from sybline.replication.member import Member
 from sybline.replication.raft.messages import DigestReport, DigestRequest
 from sybline.replication.raft.snapshot_demand import FullSnapshotRequests
 from sybline.replication.state_check import StateCheck, _Round
-from sybline.state_machine import versions
 from sybline.state_machine.checkpoints.slices import Cursor, StateSlice
-from sybline.state_machine.machine import StateMachine
 from tests.support.members import DEADLINE_S, Group, Root, engine_of, messages, number_of, running, until
 
 pytestmark = pytest.mark.slow
@@ -117,9 +115,8 @@ async def test_state_divergence_only_raises_an_alert_if_no_majority_agrees_on_on
     await until(lambda: not any(each.is_disputed for each in checks), "the end of the alert")
 
 
-@pytest.mark.parametrize("cause", ["release", "state version"])
 async def test_divergence_during_an_upgrade_only_raises_an_alert(
-    group: Group, root: Root, monkeypatch: pytest.MonkeyPatch, cause: str
+    group: Group, root: Root, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     victim = (await group.followers())[0]
     check = engine_of(victim).state_check
@@ -127,11 +124,7 @@ async def test_divergence_during_an_upgrade_only_raises_an_alert(
     def from_another_release(peer: int, message: DigestReport) -> None:
         check.receive(peer, structs.replace(message, release=1) if isinstance(message, DigestReport) else message)
 
-    if cause == "release":
-        monkeypatch.setattr(engine_of(victim)._peer_calls, "_on_digest", from_another_release)
-    else:
-        monkeypatch.setattr(versions, "KNOWN", 5)
-        monkeypatch.setattr(StateMachine, "version", 5)
+    monkeypatch.setattr(engine_of(victim)._peer_calls, "_on_digest", from_another_release)
     await pass_rounds(victim)
     corrupt(victim)
     await until(lambda: check.is_disputed, "the alert")

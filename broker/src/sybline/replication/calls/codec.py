@@ -99,11 +99,6 @@ def decode_command(payload: bytes) -> AnyCommand:
         raise (UnknownCommand if _has_command_shape(data) else UnknownFormat)(str(error)) from error
 
 
-def is_command(payload: bytes, command: AnyCommand) -> bool:
-    """Return whether a payload has exactly this command, without decoding it."""
-    return memoryview(payload)[_HEADER.size :] == _encoder.encode(without_trailing_defaults(command))
-
-
 def _has_command_shape(data: memoryview) -> bool:
     try:
         parts = msgspec.msgpack.decode(data)

@@ -20,6 +20,7 @@ from sybline.replication.counters import Counters
 from sybline.replication.raft.messages import ProposalRejection
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand, RaiseVersion, SetClock, Tick
+from sybline.state_machine.versions import FLOOR
 
 log = structlog.get_logger(__name__)
 
@@ -93,7 +94,7 @@ class LeaderCommands:
             # several of them at once, and shorten the delays that began in between.
             self._term, self._tolerance_ms, self._has_warned = node.term, _ROUNDING_MS, False
             self._forget_pending_proposals()
-        if machine.version < SetClock.since and self._version < SetClock.since:
+        if max(machine.version, self._version) < FLOOR:  # The correction follows the entry that raises the version.
             return
         current_ms = machine.log_time_converter.offset_ms if self._offset_ms is None else self._offset_ms
         wanted_ms = self._measure_offset_ms()

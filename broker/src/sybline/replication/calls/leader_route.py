@@ -19,7 +19,6 @@ from sybline.replication.counters import Counters
 from sybline.replication.interface import NoteHook
 from sybline.replication.raft.group_commit import GroupCommit
 from sybline.replication.raft.messages import (
-    CHECKED_MESSAGES,
     FlushRequest,
     Message,
     ProposalRejection,
@@ -27,11 +26,9 @@ from sybline.replication.raft.messages import (
     ProposeRejected,
     ReadIndexRequest,
     encode_as_buffers,
-    encode_with_checksums,
 )
 from sybline.replication.raft.node import RaftNode
 from sybline.state_machine.commands import AnyCommand
-from sybline.state_machine.versions import FLUSH_REQUESTS, INTEGRITY_CHECKS
 
 
 class PeerSender(Protocol):
@@ -43,13 +40,9 @@ class PeerSender(Protocol):
 
     def unsent_bytes(self, peer: int) -> int: ...
 
-    def max_supported_state_version(self, peer: int) -> int: ...
-
 
 def send_message(wire: PeerSender, peer: int, message: Message) -> bool:
     """Queue a message for a peer and return whether there is a connection to take it."""
-    if type(message) in CHECKED_MESSAGES and wire.max_supported_state_version(peer) >= INTEGRITY_CHECKS:
-        return wire.send(peer, *encode_with_checksums(message))
     return wire.is_connected(peer) and wire.send(peer, *encode_as_buffers(message))
 
 
@@ -274,7 +267,7 @@ class LeaderRoute:
         if pending and self.leader is not None:
             for payload in pending:
                 send_message(self._wire, self.leader, Propose(payload))
-            if is_urgent and self._wire.max_supported_state_version(self.leader) >= FLUSH_REQUESTS:
+            if is_urgent:
                 send_message(self._wire, self.leader, FlushRequest())
             self._group_commit.on_flush(proposed, now_s, in_flight=max(0, callers - proposed))
 

@@ -63,12 +63,7 @@ def read_accounts(saved: SavedState) -> Accounts:
 
 
 def verify_checkpoint_loads(saved: SavedState) -> None:
-    """Verify the pages that startup will read. It raises as `read_checkpoint_version` does."""
-    read_checkpoint_version(saved)
-
-
-def read_checkpoint_version(saved: SavedState) -> int:
-    """Load a checkpoint into a throwaway state machine, and return its state version.
+    """Verify the pages that startup will read, by loading the checkpoint into a throwaway state machine.
 
     Raises:
         CorruptData: one of them is damaged.
@@ -76,7 +71,6 @@ def read_checkpoint_version(saved: SavedState) -> int:
     """
     state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters(), read_page=saved.page)
     state.restore(saved)
-    return state.machine.version
 
 
 class MachineState(ReplicatedState):

@@ -20,19 +20,15 @@ REPORT_INTERVAL_S: Final = 1.0
 class PeerClocks:
     """Sends and receives clock reports."""
 
-    def __init__(
-        self, *, clock: Clock, send: Callable[[int, ClockReport], object], known_state_version: Callable[[int], int]
-    ) -> None:
-        """`known_state_version` returns the newest state version that a peer supports, or 0 if it is not connected."""
+    def __init__(self, *, clock: Clock, send: Callable[[int, ClockReport], object]) -> None:
         self._clock = clock
         self._send = send
-        self._known_state_version = known_state_version
         # Each peer's wall clock minus the local monotonic clock, so that a step of the local wall clock shows at once.
         self._bases_ms: dict[int, int] = {}
         self._next_report_s = -math.inf
 
     def report_to(self, peer: int) -> None:
-        """Send this member's wall clock to a peer, unless its release does not support the report."""
+        """Send this member's wall clock to a peer."""
         self._send(peer, ClockReport(self._clock.wall_ms()))
 
     def report_if_due(self, now_s: float, peers: Iterable[int]) -> None:

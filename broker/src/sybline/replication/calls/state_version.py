@@ -4,19 +4,27 @@ Members announce the newest version they support in the handshake (`peers/handsh
 as supporting none, because it may come back with an older release. A call that needs a later version than the effective
 one waits briefly, because a new cluster raises its version soon after it starts. After that the call is rejected, and
 the error names the members that are too old.
+
+Below `versions.FLOOR`, a member serves nothing. It admits only peers that know the floor, so the leader raises the
+state that far without waiting for every member. Otherwise a cluster with a dead member would never serve again, and
+could not remove that member either.
 """
 
 import asyncio
 from collections.abc import Callable
 from typing import Final
 
+import structlog
+
 from sybline import limits
 from sybline.clock import Clock
-from sybline.errors import BELOW_FLOOR, MembersTooOld, NoLeader
+from sybline.errors import MembersTooOld, NoLeader
 from sybline.replication.calls.machine_state import MachineState
 from sybline.replication.interface import Membership, MemberView
 from sybline.state_machine import versions
 from sybline.state_machine.commands import AnyCommand
+
+log = structlog.get_logger(__name__)
 
 CHECK_INTERVAL_S: Final = 0.2  # how often the leader compares the versions that the members support
 RAISED_S: Final = 2.0  # how long a call waits for members that may still be connecting
@@ -26,15 +34,24 @@ _WAIT_POLL_S: Final = 0.02
 class StateVersion:
     """Tracks the effective state version, and decides when to raise it."""
 
-    def __init__(self, *, clock: Clock, state: MachineState, membership: Callable[[], Membership]) -> None:
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        state: MachineState,
+        membership: Callable[[], Membership],
+        describe_too_old_peer: Callable[[], str],
+    ) -> None:
         """`membership` returns this member's own view of the cluster."""
         self._clock = clock
         self._state = state
         self._membership = membership
+        self._describe_too_old_peer = describe_too_old_peer
+        self._has_warned = False
         self.next_check_s = 0.0
 
     def upgrade_target(self, now_s: float) -> int | None:
-        """Return the newest version that all members support, or None if it is already effective.
+        """Return the newest version that all members support, at least the floor, or None if it is effective.
 
         The leader calls this regularly, and proposes the result.
         """
@@ -44,16 +61,36 @@ class StateVersion:
         self.next_check_s = now_s + CHECK_INTERVAL_S
         if effective >= versions.KNOWN:
             return None
-        # Every member that may connect knows FLOOR, so a majority suffices for that.
+        # A new cluster has no administrator yet, and no way back to lose.
+        if effective < versions.FLOOR and self._state.machine.is_bootstrapped and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "state_raised_to_floor",
+                version=effective,
+                floor=versions.FLOOR,
+                consequence="releases that know less than the floor can no longer use this cluster's data",
+            )
         common = max(find_common_version(self._membership()), versions.FLOOR)
         return common if common > effective else None
 
+    def why_below_floor(self) -> str:
+        """Return what keeps this member's state below the floor, or "" if it has reached it."""
+        version = self._state.machine.version
+        if version >= versions.FLOOR:
+            return ""
+        if self._membership().leader is None:
+            return self._describe_too_old_peer() or "no leader is known"
+        return (
+            f"the state of this member is at version {version}, and it serves only from version {versions.FLOOR} on: "
+            "the leader raises the version, unless member.max_state_version holds it there"
+        )
+
     async def wait_for_floor(self, *, deadline_s: float) -> None:
-        """Return once this member's state has reached FLOOR, or raise NoLeader."""
+        """Return once this member's state has reached the floor, or raise NoLeader."""
         ends_s = self._clock.monotonic_s() + min(deadline_s * limits.SHARE_OF_DEADLINE, limits.LEADER_WAIT_S)
         while self._state.machine.version < versions.FLOOR:
             if self._clock.monotonic_s() >= ends_s:
-                raise NoLeader(BELOW_FLOOR)
+                raise NoLeader(self.why_below_floor())
             await asyncio.sleep(_WAIT_POLL_S)
 
     async def wait_for(self, command: AnyCommand, *, deadline_s: float) -> None:

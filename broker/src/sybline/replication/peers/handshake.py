@@ -34,8 +34,8 @@ REASON_BYTES_MAX = 300
 # magic, protocol, flags, cluster, group, member, cluster uid, configuration version, nonce; then the name
 _HELLO = struct.Struct(f"<IHB16sIQQQ{NONCE_BYTES}s")
 _HAS_SECRET, _IS_BLANK, _IS_PROBE = 1, 2, 4
-# The other five bits of the flags are the newest state version that the sender supports, minus 1. Members of release
-# 0.1.0 leave them 0 and ignore them. More than 32 versions need another protocol version.
+# The other five bits of the flags are the newest state version that the sender supports, minus 1. More than 32
+# versions need another protocol version.
 _KNOWN_VERSION_SHIFT, _KNOWN_VERSION_MAX = 3, 32
 _PROOF_CONTEXT = b"sybline peer 1 "
 
@@ -78,8 +78,6 @@ class HandshakeParameters:
     secret: bytes  # empty if the cluster has no secret
     judge: Judge
     nonce: bytes
-    # The secret for members of release 0.1.0, which did not strip white space from it. If empty, `secret` is used.
-    earlier_secret: bytes = b""
 
 
 class Handshake:

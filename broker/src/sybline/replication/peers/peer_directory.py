@@ -50,6 +50,7 @@ class PeerDirectory:
         self._state_version = state_version
         self._edge = edge
         self._wake = wake
+        self._too_old: dict[int, str] = {}  # why known members were rejected, if they are below the floor
 
     @property
     def _configuration(self) -> Configuration:
@@ -81,9 +82,18 @@ class PeerDirectory:
             committed_version=node.committed_version,
             known=self._known_members.keys() | node.removed_members_to_notify,
             is_authenticated=self._is_authenticated,
-            state_version=max(self._state_version(), versions.FLOOR),
+            state_version=self._state_version(),
+            floor=versions.FLOOR,
         )
-        return check_admission(context, peer)
+        rejection = check_admission(context, peer)
+        self._too_old.pop(peer.member, None)
+        if rejection is not None and peer.known_state_version < versions.FLOOR and peer.member in context.known:
+            self._too_old[peer.member] = rejection.text
+        return rejection
+
+    def describe_too_old_peer(self) -> str:
+        """Return why a member of this cluster was rejected as too old at its last handshake, or "" if none was."""
+        return min(self._too_old.values(), default="")
 
     def rejected_by(self, member: int, rejection: Rejection) -> None:
         """Handle a rejection by a peer: stop if this member has lost its disk, or record its removal."""
@@ -123,7 +133,12 @@ class PeerDirectory:
         return tuple(dict.fromkeys(address for address in addresses if address))
 
     # --- the view ---
-    def view(self, known_state_version: Callable[[int], int], clock_skews_ms: Mapping[int, int]) -> Membership:
+    def view(
+        self,
+        known_state_version: Callable[[int], int],
+        clock_skews_ms: Mapping[int, int],
+        alarms_of: Callable[[int], tuple[str, ...] | None],
+    ) -> Membership:
         """Return this member's view of all members.
 
         `known_state_version` returns the newest state version that a peer supports, or 0 if it is not connected.
@@ -132,29 +147,26 @@ class PeerDirectory:
         progress = {peer.member: peer for peer in node.peers()}
         members = []
         for info in node.configuration.members:
-            report = node.health.report_of(info.id)
             if info.id == node.member:
-                durable, lag_entries = self._journal.durable, node.own_lag_entries
-                members.append(
-                    MemberView(
-                        info, durable, lag_entries, 0.0, True, versions.KNOWN, 0, report.problems, report.integrity
-                    )
-                )
-                continue
-            peer = progress.get(info.id)
-            match_index = 0 if peer is None else peer.match_index
-            known_version = known_state_version(info.id)
+                match_index, lag_entries, heard_age_s = self._journal.durable, node.own_lag_entries, 0.0
+            elif (peer := progress.get(info.id)) is not None:
+                match_index, lag_entries, heard_age_s = peer.match_index, last - peer.match_index, peer.heard_age_s
+            else:
+                match_index, lag_entries, heard_age_s = 0, 0, math.inf
+            known_version = versions.KNOWN if info.id == node.member else known_state_version(info.id)
+            report = node.health.report_of(info.id)
             members.append(
                 MemberView(
                     info,
                     match_index,
-                    last - match_index if peer is not None else 0,
-                    math.inf if peer is None else peer.heard_age_s,
-                    known_version > 0,
-                    known_version,
-                    clock_skews_ms.get(info.id),
-                    report.problems,
-                    report.integrity,
+                    lag_entries,
+                    heard_age_s,
+                    connected=known_version > 0,
+                    known_state_version=known_version,
+                    clock_skew_ms=0 if info.id == node.member else clock_skews_ms.get(info.id),
+                    problems=report.problems,
+                    integrity=report.integrity,
+                    alarms=alarms_of(info.id),
                 )
             )
         return Membership(

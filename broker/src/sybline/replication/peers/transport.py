@@ -100,7 +100,6 @@ class TransportSettings:
     listen_port: int  # 0 picks any free port
     secret: bytes = b""
     tls: PeerSecurity | None = None  # if None, peers use plain TCP
-    earlier_secret: bytes = b""  # the form of the secret that release 0.1.0 uses (`HandshakeParameters`)
 
 
 class PeerTransport:
@@ -416,7 +415,6 @@ class PeerTransport:
             self._settings.secret,
             self._admission.check_admission,
             secrets.token_bytes(NONCE_BYTES),
-            self._settings.earlier_secret,
         )
 
     def _new_connection(self, handshake: Handshake) -> PeerConnection:

@@ -100,8 +100,6 @@ class Checkpointing:
                 and self._first_index_for_lagging_followers(index) is None
             ):
                 self.request(index)
-            if 0 < newest < journal.first:  # Release 0.5.0 cannot read such a log, or its snapshot.
-                self.request(journal.first)
         is_forced = self._forced > self._begun and journal.damage.count > 0
         if not is_forced and (
             index - newest < thresholds.entries
@@ -166,7 +164,7 @@ class Checkpointing:
             configuration=configuration,
             keep_from=self._first_index_for_lagging_followers(index),
         )
-        job.writes_mirrors = self._state.version >= versions.MIRRORS
+        job.writes_mirrors = self._state.version >= versions.FLOOR  # Below it, the member may still go back.
         self._write_slice(job)
 
     def _write_slice(self, job: CheckpointJob) -> None:

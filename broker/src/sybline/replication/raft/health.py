@@ -61,13 +61,10 @@ class DiskTimer:
 class MemberHealth:
     """The part of a Raft node that knows which members are unhealthy, and why."""
 
-    def __init__(
-        self, core: RaftCore, elections: Elections, leadership: Leadership, supports_reports: Callable[[int], bool]
-    ) -> None:
+    def __init__(self, core: RaftCore, elections: Elections, leadership: Leadership) -> None:
         self._core = core
         self._elections = elections
         self._leadership = leadership
-        self._supports_reports = supports_reports
         self.disk = DiskTimer(core)
         self._checks: dict[HealthProblem, Callable[[], bool]] = {}
         self._connected: set[int] = set()
@@ -101,7 +98,7 @@ class MemberHealth:
     def on_connected(self, peer: int) -> None:
         """Send a health report to a newly connected peer, before any response can make this member look healthy."""
         self._connected.add(peer)
-        self._send(peer, self.report_of(self._core.member))
+        self._core.post(peer, self.report_of(self._core.member))
 
     def on_disconnected(self, peer: int) -> None:
         """Forget a peer's report."""
@@ -111,10 +108,6 @@ class MemberHealth:
     def on_report(self, peer: int, report: HealthReport) -> None:
         """Record a peer's report."""
         self._reports[peer] = report, self._core.now_s()
-
-    def _send(self, peer: int, report: HealthReport) -> None:
-        if self._supports_reports(peer):
-            self._core.post(peer, report)
 
     # --- checking ---
     def check(self) -> None:
@@ -127,7 +120,7 @@ class MemberHealth:
         self._stored_bytes = core.journal.bytes_total
         report = self.report_of(core.member)
         for peer in sorted(self._connected):
-            self._send(peer, report)
+            self._core.post(peer, report)
         self._log_change(report.problems)
         successors = self._find_voters_with_faster_disks()
         was_withdrawn, self.is_withdrawn = self.is_withdrawn, bool(successors)
@@ -152,8 +145,6 @@ class MemberHealth:
 
     def _disk_latency_of(self, peer: int) -> float:
         """Return a peer's fsync latency, or inf if its report is missing, stale or shows another problem."""
-        if peer in self._connected and not self._supports_reports(peer):
-            return limits.DISK_HUNG_S / FASTER_FACTOR  # A disk of an earlier release beats only one that hangs.
         report, arrived_s = self._reports.get(peer, (HealthReport(), -math.inf))
         is_fresh = self._core.now_s() - arrived_s <= LATE_CHECKS * limits.HEALTH_CHECK_S
         return report.disk_wait_s if is_fresh and set(report.problems) <= {HealthProblem.DISK_STALLED} else math.inf

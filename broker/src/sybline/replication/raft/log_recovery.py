@@ -38,18 +38,10 @@ WARNING_INTERVAL_S: Final = 10.0
 class LogRecovery:
     """The part of a Raft node that recovers from a damaged log or checkpoint."""
 
-    def __init__(
-        self,
-        core: RaftCore,
-        elections: Elections,
-        *,
-        supports_reports: Callable[[int], bool],
-        is_ready: Callable[[], bool],
-    ) -> None:
+    def __init__(self, core: RaftCore, elections: Elections, *, is_ready: Callable[[], bool]) -> None:
         """`is_ready` returns whether the member has applied all that its leader has committed."""
         self._core = core
         self._elections = elections
-        self._supports_reports = supports_reports
         self._is_ready = is_ready
         self._salvage = salvage = core.journal.salvage
         self.exchange = LogExchange(core, elections)
@@ -94,8 +86,7 @@ class LogRecovery:
             message, Append | SnapshotBaseRequest | SnapshotChunk
         ) or self._elections.has_recent_leader_contact(now_s):
             return False
-        awaits_report = self._supports_reports(leader) and leader not in self.exchange.reports
-        return awaits_report or self.exchange.next_range_to_fetch(now_s) is not None
+        return leader not in self.exchange.reports or self.exchange.next_range_to_fetch(now_s) is not None
 
     def save_peers(self) -> None:
         """Persist a backup copy of the committed configuration, for finding the peers if the log is damaged."""
@@ -129,22 +120,11 @@ class LogRecovery:
             return
         if now_s >= self._report_due_s:
             self._report_due_s = now_s + core.timing.election_s
-            for peer in filter(self._supports_reports, sorted(self._connected)):
+            for peer in sorted(self._connected):
                 core.post(peer, self.exchange.build_log_report(wants_reply=True))
         if self.is_recovering and now_s >= self._warning_due_s:
             self._warning_due_s = now_s + WARNING_INTERVAL_S
             log.warning("log_recovery_waiting", last_index=journal.last, waits_for=self.wait_reason)
-            self._force_election_if_leader_cannot_report()
-
-    def _force_election_if_leader_cannot_report(self) -> None:
-        """Force an election if recovery needs the leader's last log index, which release 0.5.0 cannot report."""
-        core, floor = self._core, self._elections.floor
-        is_older = (
-            core.leader is not None and core.leader in self._connected and not self._supports_reports(core.leader)
-        )
-        is_unreachable = floor.term == core.term and floor.log_index >= UNCERTAIN_INDEX
-        if is_older and is_unreachable and self._is_ready() and core.is_quorum(self._connected):
-            self._elections.become_follower(core.term + 1, None)
 
     def _finish_recovery(self) -> None:
         if self.is_recovering:

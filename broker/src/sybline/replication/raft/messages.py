@@ -70,15 +70,12 @@ class AppendReply(Struct, frozen=True):
     round: int
 
 
-# No caller at the responding member waits for a commit. Members of release 0.1.0 never send this hint.
+# No caller at the responding member waits for a commit.
 COMMIT_NOTICE_CAN_WAIT: Final = 1
 
 
 class SnapshotBaseRequest(Struct, frozen=True):
-    """Asks a follower for its last committed entry, the base of an incremental snapshot (ADR-0030).
-
-    Releases up to 0.4.0 cannot read this message.
-    """
+    """Asks a follower for its last committed entry, the base of an incremental snapshot (ADR-0030)."""
 
     term: int
     commit: int
@@ -116,16 +113,13 @@ class SnapshotReply(Struct, frozen=True):
 
 
 class FullSnapshotRequest(Struct, frozen=True):
-    """Requests a full snapshot even if the sender's log is current. Releases up to 0.5.0 cannot read it."""
+    """Requests a full snapshot even if the sender's log is current."""
 
     term: int
 
 
 class RepairRequest(Struct, frozen=True, array_like=True):
-    """Asks a peer for intact copies of damaged log entries or of a stream index page (ADR-0034).
-
-    Releases up to 0.5.0 cannot read it.
-    """
+    """Asks a peer for intact copies of damaged log entries or of a stream index page (ADR-0034)."""
 
     request: int
     indexes: tuple[int, ...]
@@ -147,7 +141,7 @@ class TimeoutNow(Struct, frozen=True):
 
 
 class HealthReport(Struct, frozen=True):
-    """The sender's health (ADR-0037). As a msgpack map, it can gain fields. Release 0.5.0 cannot read it."""
+    """The sender's health (ADR-0037). As a msgpack map, it can gain fields."""
 
     problems: tuple[str, ...] = ()  # values of `HealthProblem`, or those of a later release
     disk_wait_s: float = 0.0
@@ -156,10 +150,7 @@ class HealthReport(Struct, frozen=True):
 
 
 class LogReport(Struct, frozen=True):
-    """Lists the sender's intact log entries, for recovery from log damage (ADR-0035).
-
-    Releases up to 0.5.0 cannot read this, `EntriesRequest` or `EntriesReply`.
-    """
+    """Lists the sender's intact log entries, for recovery from log damage (ADR-0035)."""
 
     term: int
     base: EntryId  # the last entry of its log that it knows to be committed
@@ -194,7 +185,7 @@ class FlushRequest(Struct, frozen=True):
 
 
 class ProposalRejection(IntEnum):
-    """Why the leader definitely did not append a proposal. Older releases read every nonzero value as TOO_MANY."""
+    """Why the leader definitely did not append a proposal."""
 
     NOT_LEADING = 0  # or it accepts no commands right now; retry soon
     TOO_MANY = 1  # too many commands are pending
@@ -234,10 +225,7 @@ class ReadIndexReply(Struct, frozen=True):
 
 
 class DigestRequest(Struct, frozen=True):
-    """Asks each member to hash a slice of its state at `index`, to detect divergence (ADR-0036).
-
-    Releases up to 0.5.0 can read neither this message nor `DigestReport`.
-    """
+    """Asks each member to hash a slice of its state at `index`, to detect divergence (ADR-0036)."""
 
     term: int
     number: int  # of the round; it rises within a term
@@ -249,18 +237,13 @@ class DigestRequest(Struct, frozen=True):
 
 
 class DigestReport(Struct, frozen=True):
-    """The sender's hash of the state slice that a `DigestRequest` specified."""
+    """The sender's hash of the state slice that a `DigestRequest` specified, and how much it proves (ADR-0046)."""
 
     term: int
     number: int
     index: int
     release: int
     digest: bytes
-
-
-class WitnessReport(DigestReport, frozen=True):
-    """A `DigestReport` that says how much the digest proves (ADR-0046). Releases up to 0.6.0 cannot read it."""
-
     copy_of: tuple[int, ...] = ()  # The members whose snapshots it has installed, until all voters confirm its state.
     disputed: tuple[int, int, int, int] | None = None  # The `Cursor` of the slice that it wants compared again.
 
@@ -273,13 +256,13 @@ class AlarmReport(Struct, frozen=True):
 
 
 class HeadroomReport(Struct, frozen=True):
-    """The sender's free disk space, as a multiple of its low watermark. Release 0.4.0 cannot read it."""
+    """The sender's free disk space, as a multiple of its low watermark."""
 
     disk: float
 
 
 class ClockReport(Struct, frozen=True):
-    """The sender's wall clock (L-10). Members that do not support state version 3 cannot read it."""
+    """The sender's wall clock (L-10)."""
 
     wall_ms: int
 
@@ -317,10 +300,8 @@ ClientMessage: TypeAlias = (
     | ClusterAdminResponse
 )
 Message: TypeAlias = RaftMessage | ClientMessage | ClockReport
-# Those for `encode_with_checksums`, if the peer can read that.
-CHECKED_MESSAGES: Final = frozenset(
-    (Append, Propose, DigestRequest, DigestReport, WitnessReport, RepairRequest, RepairReply)
-)
+# These travel inside a frame with a checksum. Appends and snapshot chunks have their own.
+_CHECKED_MESSAGES: Final = frozenset((Propose, DigestRequest, DigestReport, RepairRequest, RepairReply))
 
 NOTE_BYTES_MAX: Final = 4 * limits.KIB
 _APPEND = struct.Struct("<QQQQQI?")
@@ -350,11 +331,9 @@ _FIXED: Final[tuple[tuple[int, struct.Struct, type[Struct]], ...]] = (
     (41, struct.Struct("<d"), HeadroomReport),
     (70, struct.Struct("<Q"), FullSnapshotRequest),
     (72, struct.Struct("<QQQQIII"), DigestRequest),
-    (73, struct.Struct("<QQQI32s"), DigestReport),
 )
-_APPEND_KIND: Final = 20
 # An append, followed by a checksum of its heads and of the leader's checksums of its payloads.
-_CHECKED_APPEND_KIND: Final = 71
+_APPEND_KIND: Final = 71
 _CHECKED_KIND: Final = 79  # Another message, behind its checksum and its kind.
 _CHECKED = struct.Struct("<IB")
 _CHUNK_KIND: Final = 22
@@ -368,7 +347,7 @@ _LEADER_KINDS: Final[dict[int, type[ClusterAdminRequest] | type[ClusterAdminResp
 # Messages whose bodies are msgpack.
 _PACKED: Final[dict[int, type[Message]]] = {
     50: HealthReport,
-    74: WitnessReport,
+    74: DigestReport,
     90: RepairRequest,
     91: RepairReply,
     110: LogReport,
@@ -389,30 +368,19 @@ def encode(message: Message) -> tuple[int, bytes]:
 
 def encode_as_buffers(message: Message) -> tuple[int, *tuple[bytes, ...]]:
     """Return a frame's kind followed by the buffers of its body, to avoid copying large entries."""
-    if (fixed := _BY_TYPE.get(type(message))) is not None:
-        return fixed[0], fixed[1].pack(*structs.astuple(message))
     if isinstance(message, Append):
         return _APPEND_KIND, *_encode_append(message)
     if isinstance(message, SnapshotChunk):
         return _CHUNK_KIND, *_encode_chunk(message)
-    return _encode_as_one_buffer(message)
-
-
-def encode_with_checksums(message: Message) -> tuple[int, *tuple[bytes, ...]]:
-    """Like `encode_as_buffers`, with checksums. Releases up to 0.5.0 cannot read the result."""
-    if type(message) is Append:
-        parts = _encode_append(message)
-        crc, at = crc32(parts[0]), 1
-        for entry in message.entries:
-            crc = crc32(parts[at], crc ^ payload_checksum(entry))
-            at += 2
-        parts.append(_CRC.pack(crc))
-        return _CHECKED_APPEND_KIND, *parts
-    kind, body = encode(message)
-    return _CHECKED_KIND, _CHECKED.pack(crc32(body, kind), kind), body
+    kind, body = _encode_as_one_buffer(message)
+    if type(message) in _CHECKED_MESSAGES:
+        return _CHECKED_KIND, _CHECKED.pack(crc32(body, kind), kind), body
+    return kind, body
 
 
 def _encode_as_one_buffer(message: Message) -> tuple[int, bytes]:
+    if (fixed := _BY_TYPE.get(type(message))) is not None:
+        return fixed[0], fixed[1].pack(*structs.astuple(message))
     match message:
         case Propose():
             return _PROPOSE_KIND, message.payload
@@ -436,8 +404,8 @@ def decode(kind: int, body: bytes | memoryview) -> Message:
     try:
         if kind == _CHECKED_KIND:
             kind, body = _unwrap_checksummed_frame(body)
-        if kind in (_CHECKED_APPEND_KIND, _APPEND_KIND):
-            return _decode_append(body, is_checked=kind == _CHECKED_APPEND_KIND)
+        if kind == _APPEND_KIND:
+            return _decode_append(body)
         if kind == _PROPOSE_KIND:
             return Propose(bytes(body))
         if kind in _BY_KIND:
@@ -485,13 +453,16 @@ def _encode_append(message: Append) -> list[bytes]:
             message.is_silent,
         )
     ]
-    pack = _ENTRY.pack
+    pack, crc = _ENTRY.pack, crc32(parts[0])
     for entry in message.entries:
-        parts += (pack(len(entry.payload), entry.kind, entry.term), entry.payload)
+        head = pack(len(entry.payload), entry.kind, entry.term)
+        crc = crc32(head, crc ^ payload_checksum(entry))
+        parts += (head, entry.payload)
+    parts.append(_CRC.pack(crc))
     return parts
 
 
-def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
+def _decode_append(body: bytes | memoryview) -> Append:
     term, prev, prev_term, commit, round_, count, is_silent = _APPEND.unpack_from(body)
     at, size, before = _APPEND.size, len(body), prev_term
     entries: list[Entry] = []
@@ -511,10 +482,9 @@ def _decode_append(body: bytes | memoryview, *, is_checked: bool) -> Append:
         crc = crc32(body[at - head : at], crc ^ checksum)
         entries.append(ChecksummedEntry(index, entry_term, kind, payload, checksum))
         at += length
-    if is_checked:
-        if _CRC.unpack_from(body, at)[0] != crc:
-            raise BadFrame(f"AppendEntries with {count} entries after entry {prev} fails its checksum")
-        at += _CRC.size
+    if _CRC.unpack_from(body, at)[0] != crc:
+        raise BadFrame(f"AppendEntries with {count} entries after entry {prev} fails its checksum")
+    at += _CRC.size
     if at != size:
         raise BadFrame(f"{size - at} unexpected bytes after the last entry of AppendEntries")
     return Append(term, prev, prev_term, commit, round_, tuple(entries), is_silent)

@@ -48,7 +48,6 @@ from sybline.replication.raft.messages import (
     VoteReply,
 )
 from sybline.replication.raft.notifier import ChangeNotifier
-from sybline.replication.raft.peer_features import PeerFeatures
 from sybline.replication.raft.progress import PeerProgress
 from sybline.replication.raft.proposal_queue import ProposalQueue
 from sybline.replication.raft.quirks import FOLLOWER, LEADER, ROLE_NAMES
@@ -86,7 +85,6 @@ class RaftNode(RaftCore):
         awaits_commit: Callable[[], bool] = lambda: True,
         window_bytes: int = limits.WINDOW_BYTES_MAX,
         scrub_interval_s: float = limits.SCRUB_INTERVAL_S_DEFAULT,
-        features: PeerFeatures | None = None,
     ) -> None:
         """Restore the state from the journal's checkpoint. Later entries are applied once known to be committed.
 
@@ -109,17 +107,14 @@ class RaftNode(RaftCore):
         )
         self.state = state
         self._listener = listener
-        features = features or PeerFeatures()
-        self.replicator = Replicator(self, window_bytes, features.incremental_snapshots)
+        self.replicator = Replicator(self, window_bytes)
         self.leadership = Leadership(self, self.replicator)
         self.elections = Elections(self, self.leadership)
         self.follower = Follower(self, self.elections, state, awaits_commit)
-        self.recovery = LogRecovery(
-            self, self.elections, supports_reports=features.log_reports, is_ready=lambda: self.ready
-        )
-        self.health = self._build_health(features)
+        self.recovery = LogRecovery(self, self.elections, is_ready=lambda: self.ready)
+        self.health = self._build_health()
         self.changes = MemberChanges(self, self.replicator, self.leadership, self.health)
-        self._build_maintenance(checkpoint or CheckpointThresholds(), features, scrub_interval_s)
+        self._build_maintenance(checkpoint or CheckpointThresholds(), scrub_interval_s)
         self.applier = Applier(self, state, self.checkpointing, listener)
         self._notifier = ChangeNotifier(self, self.elections, self.leadership, self.replicator, self.recovery, listener)
         self.group_commit = group_commit or GroupCommit(0.0, self.now_s)
@@ -129,16 +124,14 @@ class RaftNode(RaftCore):
         self.count_proposal_for_group_commit = self._proposals.count_proposal_for_group_commit
         self._restore_checkpoint()
 
-    def _build_health(self, features: PeerFeatures) -> MemberHealth:
-        health = MemberHealth(self, self.elections, self.leadership, features.health_reports)
+    def _build_health(self) -> MemberHealth:
+        health = MemberHealth(self, self.elections, self.leadership)
         health.add_check(HealthProblem.DIVERGED, lambda: self.is_state_diverged)
         health.add_check(HealthProblem.DISK_FULL, lambda: self.is_out_of_disk_space and not self.ready)
         health.add_check(HealthProblem.RECOVERING, lambda: self.recovery.is_recovering)
         return health
 
-    def _build_maintenance(
-        self, thresholds: CheckpointThresholds, features: PeerFeatures, scrub_interval_s: float
-    ) -> None:
+    def _build_maintenance(self, thresholds: CheckpointThresholds, scrub_interval_s: float) -> None:
         """Build the parts that compact, checkpoint, replace and repair this member's files."""
         self.upkeep = CompactionScheduler(self, self.state)
         self.checkpointing = Checkpointing(
@@ -149,12 +142,8 @@ class RaftNode(RaftCore):
             listener=self._listener,
             thresholds=thresholds,
         )
-        self._demands = FullSnapshotRequests(
-            self, self.replicator, self.leadership, self.checkpointing, features.full_snapshot_requests
-        )
-        self.repairs = Repairs(
-            self, self.state, self.checkpointing, supports_repairs=features.repairs, scrub_interval_s=scrub_interval_s
-        )
+        self._demands = FullSnapshotRequests(self, self.replicator, self.leadership, self.checkpointing)
+        self.repairs = Repairs(self, self.state, self.checkpointing, scrub_interval_s=scrub_interval_s)
 
     def _restore_checkpoint(self) -> None:
         saved = self.journal.load_checkpoint()

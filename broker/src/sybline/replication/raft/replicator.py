@@ -7,7 +7,6 @@ removal, for at most `limits.NOTIFY_REMOVED_S`.
 
 import math
 from collections import deque
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import structlog
@@ -50,9 +49,8 @@ class _RemovedFollower:
 class Replicator:
     """Sends the log to the followers. It does nothing unless this member is the leader."""
 
-    def __init__(self, core: RaftCore, window_bytes: int, supports_incremental: Callable[[int], bool]) -> None:
+    def __init__(self, core: RaftCore, window_bytes: int) -> None:
         self._core = core
-        self._supports_incremental = supports_incremental
         self._window_bytes = window_bytes
         self.progress: dict[int, Progress] = {}  # by follower; empty unless this member is the leader
         self._connected: set[int] = set()
@@ -94,9 +92,6 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is not None:
             progress.due_s = 0.0
-            is_full_transfer = progress.transfer is not None and progress.transfer.snapshot.base == NO_ENTRY
-            if progress.mode is Mode.INSTALL and not is_full_transfer and not self._supports_incremental(peer):
-                progress.enter_probe_mode(0.0)  # it was downgraded
 
     def on_disconnected(self, peer: int) -> None:
         """A peer's connection closed, so the messages in flight to it are lost."""
@@ -271,17 +266,12 @@ class Replicator:
         is_in_doubt = journal.damage.count or core.is_state_disputed
         if progress.transfer is not None and (is_in_doubt or not progress.transfer.snapshot.is_open):
             progress.enter_snapshot_mode(None, now_s)
-        can_ask = progress.demanded_index or self._supports_incremental(peer)
-        if progress.transfer is None and not can_ask:
-            progress.transfer = self._open_snapshot_transfer(NO_ENTRY)
         transfer = progress.transfer
         is_due = is_round or now_s >= progress.due_s
         progress.due_s = math.inf
         if transfer is None:
-            if is_due and can_ask:
+            if is_due:
                 core.post(peer, SnapshotBaseRequest(core.term, core.commit_index, self.round))
-            elif is_due:
-                core.post(peer, Append(core.term, *core.last_entry(), core.commit_index, self.round, ()))
             return
         if now_s >= progress.paused_until_s and not core.is_state_diverged:
             try:
@@ -389,7 +379,7 @@ class Replicator:
         progress = self.progress.get(peer)
         if progress is None:
             return None
-        if match > self._core.journal.last:  # a follower of release 0.2.0 or earlier whose log has diverged
+        if match > self._core.journal.last:  # Counting this claim could commit entries that the follower lacks.
             if not progress.is_reported:
                 log.warning("follower_diverged", member=peer, claimed=match, last=self._core.journal.last)
             progress.is_reported = True

@@ -7,7 +7,6 @@ goes on, and the leader tries again later.
 """
 
 import math
-from collections.abc import Callable
 from typing import Final
 
 import structlog
@@ -32,18 +31,12 @@ class FullSnapshotRequests:
     """The part of a Raft node that requests a full snapshot for this member, and serves such requests of followers."""
 
     def __init__(
-        self,
-        core: RaftCore,
-        replicator: Replicator,
-        leadership: Leadership,
-        checkpointing: Checkpointing,
-        supports_demands: Callable[[int], bool],
+        self, core: RaftCore, replicator: Replicator, leadership: Leadership, checkpointing: Checkpointing
     ) -> None:
         self._core = core
         self._replicator = replicator
         self._leadership = leadership
         self._checkpointing = checkpointing
-        self._supports_demands = supports_demands
         self._retry_s = RETRY_TIMEOUTS * core.timing.election_s
         self._transfer_due_s = -math.inf
         self.due_s = math.inf  # when `step` has work
@@ -57,7 +50,7 @@ class FullSnapshotRequests:
         if core.wants_snapshot:
             if core.leader == core.member:
                 self._transfer_leadership(now_s)
-            elif core.leader is not None and self._supports_demands(core.leader):
+            elif core.leader is not None:
                 core.post(core.leader, FullSnapshotRequest(core.term))
         self.due_s = now_s + core.timing.heartbeat_s if waiting or core.wants_snapshot else math.inf
 
@@ -66,7 +59,7 @@ class FullSnapshotRequests:
         fit = [
             peer
             for peer in self._replicating_voters(now_s)
-            if self._supports_demands(peer) and now_s - progress[peer].demand_heard_s > self._core.timing.election_s
+            if now_s - progress[peer].demand_heard_s > self._core.timing.election_s
         ]
         if fit and now_s >= self._transfer_due_s:
             self._transfer_due_s = now_s + self._retry_s

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 from msgspec import structs
 
-from sybline.errors import FailStop
 from sybline.membership import quorums
 from sybline.membership.configuration import (
     ClusterOrigin,
@@ -21,12 +20,10 @@ from sybline.membership.configuration import (
     encode_configuration,
     with_origins_of,
 )
-from sybline.replication.calls.codec import UnknownFormat, decode_header, is_command
-from sybline.replication.calls.machine_state import read_checkpoint_version, verify_checkpoint_loads
+from sybline.replication.calls.codec import UnknownFormat, decode_header
+from sybline.replication.calls.machine_state import verify_checkpoint_loads
 from sybline.replication.recovery.damaged_logs import MergedLog, merge_survivor_logs, write_merged_log
 from sybline.replication.recovery.inspection import Survivor, read_survivor
-from sybline.state_machine import versions
-from sybline.state_machine.commands import RaiseVersion
 from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
 from sybline.storage.journal import COMMAND, CONFIGURATION, DamagePolicy, Entry, Journal, JournalOptions
@@ -178,15 +175,15 @@ def make_sole_voter(
 def _describe_origin(journal: Journal, chosen: Survivor, survivors: Sequence[Survivor]) -> ClusterOrigin:
     """Return what a recovered log shares with that of its former cluster."""
     uid, shared = chosen.configuration.cluster_uid or chosen.cluster_uid, journal.last
-    # Below that version, the ids of the messages would change when it begins.
-    has_own_ids = _has_state_version(journal, versions.HISTORY_MARKS)
     if any(each.damage for each in survivors):
         shared = min([shared, *(gap.first - 1 for gap in merge_survivor_logs(chosen, survivors).gaps)])
         if uid != chosen.cluster_uid:  # An interrupted recovery may have filled gaps already.
             shared = chosen.checkpoint_index
     if shared == journal.last:
-        return ClusterOrigin(uid, shared, has_own_ids)
-    return ClusterOrigin(uid, shared, has_own_ids, journal.last, _read_log_time(journal, shared))
+        return ClusterOrigin(uid, shared, has_own_ids=True)
+    return ClusterOrigin(
+        uid, shared, has_own_ids=True, last_kept_index=journal.last, now_ms=_read_log_time(journal, shared)
+    )
 
 
 def _read_log_time(journal: Journal, index: int) -> int:
@@ -196,21 +193,6 @@ def _read_log_time(journal: Journal, index: int) -> int:
             with contextlib.suppress(UnknownFormat):
                 return decode_header(entry.payload).now_ms
     return 0
-
-
-def _has_state_version(journal: Journal, version: int) -> bool:
-    """Return whether a log leads to this state version or a later one."""
-    if (saved := journal.load_checkpoint()) is not None:
-        try:
-            if read_checkpoint_version(saved) >= version:
-                return True
-        except FailStop:  # A later release has written it.
-            return True
-        finally:
-            saved.close()
-    raises = [RaiseVersion(each) for each in range(version, versions.KNOWN + 1)]
-    entries = map(journal.read_stored_entry, range(journal.checkpoint_index + 1, journal.last + 1))
-    return any(is_command(entry.payload, each) for entry in entries if entry is not None for each in raises)
 
 
 def _member_info_of(survivor: Survivor) -> MemberInfo:

@@ -7,7 +7,6 @@ from typing import Any, Final, TypeAlias
 
 from sybline.conventions.policy_targets import APPLY_TO as APPLY_TO
 from sybline.conventions.policy_targets import EXCHANGE as EXCHANGE
-from sybline.queue_options import BY_NAME
 from sybline.queue_options.flow_keys import (
     DEDUPLICATION,
     FLOW_KEYS,
@@ -15,7 +14,6 @@ from sybline.queue_options.flow_keys import (
     read_flow_keys,
     write_flow_keys,
 )
-from sybline.state_machine import versions
 from sybline.state_machine.declared import arguments
 
 Definition: TypeAlias = Mapping[str, Any]
@@ -23,21 +21,8 @@ ALTERNATE: Final = "alternate-exchange"
 MAX_AGE: Final = "max-age"
 CONSUMER_TIMEOUT: Final = "consumer-timeout"
 # Of two values of a limit, the lower one applies. Each of these keys has an argument of the same name after `x-`.
-# Both tables name the option that a key sets, from which the key takes its state version.
-LIMIT_KEYS: Final = {
-    "message-ttl": "message_ttl_ms",
-    "expires": "expires_ms",
-    "max-length": "max_messages",
-    "max-length-bytes": "max_bytes",
-    "delivery-limit": "max_attempts",
-}
-QUEUE_KEYS: Final = {
-    **LIMIT_KEYS,
-    "overflow": "overflow",
-    "dead-letter-exchange": "dead_letter_exchange",
-    "dead-letter-routing-key": "dead_letter_routing_key",
-    "dead-letter-strategy": "drop_unroutable_dead_letters",
-}
+LIMIT_KEYS: Final = ("message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit")
+QUEUE_KEYS: Final = (*LIMIT_KEYS, "overflow", "dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy")
 _STREAM_KEYS: Final = frozenset(
     {MAX_AGE, "stream-max-segment-size-bytes", "stream-filter-size-bytes", "initial-cluster-size"}
 )
@@ -48,13 +33,7 @@ _QUORUM_KEYS: Final = frozenset({"max-in-memory-length", "max-in-memory-bytes", 
 _STORAGE_KEYS: Final = frozenset({"queue-mode", "queue-version", "queue-master-locator", "queue-leader-locator"})
 # These tune how RabbitMQ stores a queue. They are kept without effect, because every queue is on disk on all members.
 INERT_KEYS: Final = (_STREAM_KEYS - {MAX_AGE}) | _MIRROR_KEYS | _QUORUM_KEYS | _STORAGE_KEYS
-# The keys that have an effect, each with the first state version whose members accept it.
-KEYS_SINCE: Final[Mapping[str, int]] = {
-    **{key: BY_NAME[option].since for key, option in QUEUE_KEYS.items()},
-    **dict.fromkeys((MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE), versions.VHOSTS),
-    **{key: option.since for key, option in FLOW_KEYS.items()},
-    DEDUPLICATION: versions.UNIQUE_JOBS,
-}
+EFFECTIVE_KEYS: Final = (*QUEUE_KEYS, MAX_AGE, CONSUMER_TIMEOUT, ALTERNATE, *FLOW_KEYS, DEDUPLICATION)
 _FLOW_KEYS: Final = frozenset({*FLOW_KEYS, DEDUPLICATION})
 _OPERATOR_KEYS: Final = (*LIMIT_KEYS, "overflow", *FLOW_KEYS)
 _INERT_OPERATOR_KEYS: Final = _MIRROR_KEYS | _QUORUM_KEYS | {"queue-version"}
@@ -80,7 +59,7 @@ def read_definition(text: str, *, is_operator: bool) -> Definition:
         raise ValueError("the definition must be a JSON object") from error
     if not isinstance(definition, dict) or not definition:
         raise ValueError("the definition must be a JSON object with at least one key")
-    known, inert = (_OPERATOR_KEYS, _INERT_OPERATOR_KEYS) if is_operator else (KEYS_SINCE, INERT_KEYS)
+    known, inert = (_OPERATOR_KEYS, _INERT_OPERATOR_KEYS) if is_operator else (EFFECTIVE_KEYS, INERT_KEYS)
     for key, value in definition.items():
         if key not in known and key not in inert:
             whose = "an operator policy" if is_operator else "a policy"

@@ -53,8 +53,7 @@ class DeliveryReads:
         if found is None:
             return None
         holding = found.holdings.get(consumer)
-        can_renew = is_repeated
-        renews = can_renew and holding is not None and holding.messages > 0
+        renews = is_repeated and holding is not None and holding.messages > 0
         at_ms, throttle = self._state.now_ms if now_ms is None else now_ms, found.throttle
         if is_held or (
             throttle is not None and not throttle.allowed_deliveries(found.options, found.leased.messages, at_ms)
@@ -120,7 +119,7 @@ class DeliveryReads:
 
     def fetch_lease_ms(self, queue: QueueKey, setting_ms: int) -> int:
         """Return how long a fetch leases a message: `queues.lease_s`, or a shorter consumer timeout."""
-        return min(setting_ms, self.lease_timeout_ms(queue) or setting_ms)
+        return min(setting_ms, self.consumer_timeout_ms(queue) or setting_ms)
 
     def has_endless_leases(self, consumer: bytes) -> bool:
         """Return whether a renewal that names no timeout extends a consumer's leases without a limit (L-5)."""

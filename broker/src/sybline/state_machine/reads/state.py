@@ -49,12 +49,7 @@ class StateReads:
         return self._state.settings
 
     def error_to_propose(self, text: str) -> str:
-        """Return what this member puts into the log for a client's error text.
-
-        At state version 7, apply knows no budget, so the members keep it here.
-        """
-        if not text:
-            return ""
+        """Return what this member puts into the log for a client's error text."""
         return cut_to_bytes(text, limits.NACK_ERROR_BYTES_MAX)
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:

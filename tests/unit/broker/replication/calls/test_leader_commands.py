@@ -19,6 +19,7 @@ from sybline.replication.interface import Membership, MemberView
 from sybline.replication.raft.messages import ClockReport, ProposalRejection, decode, encode
 from sybline.state_machine.commands import AdoptSettings, RaiseVersion, SetClock, Tick
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.versions import FLOOR
 
 HOUR_MS = 3_600_000
 OF_A_CLIENT = AdoptSettings(())
@@ -29,7 +30,7 @@ class Leader:
 
     member = 1
 
-    def __init__(self, *, version: int = 3) -> None:
+    def __init__(self, *, version: int = FLOOR) -> None:
         self.uptime_ms, self.wall = 50_000, 1_700_000_000_000
         self.term, self.is_ready_leader = 1, True
         self.obstacle: ProposalRejection | None = None
@@ -37,7 +38,7 @@ class Leader:
         self.queued: list[bytes] = []
         self.state = MachineState(factory=StateMachine, replied=lambda *_: None, counters=Counters())
         self.log_time = LogTime(self)
-        self.peers = PeerClocks(clock=self, send=Mock(), known_state_version=lambda _peer: 3)
+        self.peers = PeerClocks(clock=self, send=Mock())
         self.commands = LeaderCommands(
             node=self,
             state=self.state,
@@ -174,7 +175,7 @@ def test_rejected_clock_correction_is_proposed_again(leader: Leader) -> None:
     assert leader.turn() == [SetClock]
 
 
-def test_leader_proposes_set_clock_right_after_raising_the_state_version_to_3_and_not_before() -> None:
+def test_leader_proposes_set_clock_right_after_raising_the_state_version_to_the_floor_and_not_before() -> None:
     leader = Leader(version=1)
     leader.upgrade_target = 2
     assert leader.turn() == [RaiseVersion]
@@ -182,7 +183,7 @@ def test_leader_proposes_set_clock_right_after_raising_the_state_version_to_3_an
     assert leader.turn() == []
     leader.upgrade_target = leader.obstacle = None
     assert leader.turn() == []
-    leader.upgrade_target = 3
+    leader.upgrade_target = FLOOR
     assert leader.turn() == [RaiseVersion, SetClock]
 
 
@@ -238,12 +239,11 @@ def test_tick_rejected_during_leadership_transfer_is_retried_soon(
     assert leader.turn() == [Tick]
 
 
-def test_clock_reports_go_once_a_second_to_peers_that_support_them() -> None:
+def test_clock_reports_go_once_a_second() -> None:
     clock, sent = Leader(), []
-    known = {2: 1, 3: 2, 4: 3, 5: 0}
-    peers = PeerClocks(clock=clock, send=lambda *each: sent.append(each), known_state_version=known.get)
+    peers = PeerClocks(clock=clock, send=lambda *each: sent.append(each))
     for now_s in (0.0, REPORT_INTERVAL_S / 2, REPORT_INTERVAL_S):
-        peers.report_if_due(now_s, known)
+        peers.report_if_due(now_s, [4])
     assert sent == [(4, ClockReport(clock.wall))] * 2
     assert decode(*encode(ClockReport(-1))) == ClockReport(-1)
 
@@ -268,7 +268,7 @@ def test_the_status_names_the_members_whose_clocks_differ() -> None:
 
 def test_terms_that_begin_with_the_same_clock_correction_at_the_same_log_time_are_told_apart() -> None:
     starts = []
-    for leader in (Leader(version=7), Leader(version=7)):
+    for leader in (Leader(), Leader()):
         leader.commands.correct_clock()
         leader.state.apply(2, 2, leader.queued[0])
         starts.append(leader.state.machine.term_starts[-1])

@@ -90,10 +90,9 @@ class FakeWire:
         self.connected = {PEER, 3}
         self.sent: list[tuple[int, Message]] = []
         self.unsent = 0
-        self.version = 5
 
-    def send(self, peer: int, kind: int, body: bytes) -> bool:
-        self.sent.append((peer, decode(kind, body)))
+    def send(self, peer: int, kind: int, *parts: bytes) -> bool:
+        self.sent.append((peer, decode(kind, b"".join(parts))))
         return True
 
     def is_connected(self, peer: int) -> bool:
@@ -101,9 +100,6 @@ class FakeWire:
 
     def unsent_bytes(self, peer: int) -> int:
         return self.unsent
-
-    def max_supported_state_version(self, peer: int) -> int:
-        return self.version
 
 
 class Bench:
@@ -310,17 +306,13 @@ def test_busy_follower_buffers_commands_until_its_previous_batch_is_answered(ben
     assert len(bench.wire.sent) == 3
 
 
-@pytest.mark.parametrize(("version", "notice"), [(4, []), (5, [FlushRequest])], ids=["release 0.4.0", "later"])
-def test_follower_asks_to_skip_group_commit_linger_only_for_urgent_proposals_and_if_the_leader_supports_it(
-    bench: Bench, version: int, notice: list
-) -> None:
-    bench.wire.version = version
+def test_follower_asks_to_skip_group_commit_linger_only_for_urgent_proposals(bench: Bench) -> None:
     bench.lead(PEER)
     bench.route.count_proposal_for_group_commit(is_urgent=True)
     bench.propose_in_one_turn(2)
     bench.propose()
     bench.turn(after_s=1)
-    assert [type(message) for _, message in bench.wire.sent] == [Propose, Propose, *notice, Propose]
+    assert [type(message) for _, message in bench.wire.sent] == [Propose, Propose, FlushRequest, Propose]
 
 
 def test_flush_request_ends_group_commit_linger_only_for_earlier_commands(bench: Bench) -> None:

@@ -1,7 +1,6 @@
 """The peer handshake rejects unauthenticated peers and reveals nothing to them (C-11)."""
 
 import itertools
-from typing import Any
 
 import pytest
 
@@ -40,7 +39,6 @@ def side(
     judge: Judge = everybody,
     is_probe: bool = False,
     known_state_version: int = 1,
-    earlier_secret: bytes = b"",
 ) -> Handshake:
     own = HandshakeParameters(
         Identity(cluster, member, group),
@@ -48,7 +46,6 @@ def side(
         secret,
         judge,
         next(_nonces).to_bytes(NONCE_BYTES, "big"),
-        earlier_secret,
     )
     is_dialer = dials is not None or is_probe
     return Handshake(own, dials=is_dialer, expected=dials, is_probe=is_probe)
@@ -91,7 +88,7 @@ def test_handshake_exchanges_supported_state_versions(known: int) -> None:
     assert acceptor.other is not None
     assert acceptor.other.known_state_version == known
     assert dialer.other is not None
-    assert dialer.other.known_state_version == 1, "a member of the first release says nothing"
+    assert dialer.other.known_state_version == 1
 
 
 def test_rejection_reason_is_sent_after_authentication() -> None:
@@ -150,20 +147,6 @@ def test_probe_handshake_returns_the_peers_identity_without_checking_cluster_mem
     assert prober.is_done
     assert prober.other == Introduction(1, "name-1", cluster_uid=7, version=3, is_blank=False)
     assert not acceptor.is_done
-
-
-@pytest.mark.parametrize("upgraded", [(), (3,), (1,), (1, 3)])
-def test_shared_secret_with_a_trailing_newline_authenticates_between_release_0_1_and_current_peers(
-    upgraded: tuple[int, ...],
-) -> None:
-    """Release 0.1.0 kept the line break in the secret. Two upgraded members may read it differently."""
-    earlier = {1: b"s3cret\n", 3: b"s3cret\n" if upgraded != (1, 3) else b"s3cret\r\n"}
-    as_first = {member: {"secret": earlier[member]} for member in (1, 3)}
-    as_now = {member: {"earlier_secret": earlier[member], "known_state_version": 2} for member in (1, 3)}
-    settings: dict[int, Any] = {member: as_now[member] if member in upgraded else as_first[member] for member in (1, 3)}
-    dialer, acceptor = side(3, dials=1, **settings[3]), side(1, **settings[1])
-    talk(dialer, acceptor)
-    assert (dialer.is_done, acceptor.is_done) == (True, True)
 
 
 @pytest.mark.parametrize(

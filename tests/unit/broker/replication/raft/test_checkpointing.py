@@ -62,7 +62,7 @@ class Member:
             rng=random.Random(1),
             timing=Timing(),
         )
-        followers = self._followers = Replicator(self._core, limits.WINDOW_BYTES_MAX, lambda _peer: True)
+        followers = self._followers = Replicator(self._core, limits.WINDOW_BYTES_MAX)
         state = ConsumedState(state_bytes)
         self.checkpointing = Checkpointing(
             self._core,

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from sybline.replication.raft import messages
-from sybline.replication.raft.messages import Append, BadFrame, Message, Propose, decode, encode_with_checksums
+from sybline.replication.raft.messages import Append, BadFrame, Message, Propose, decode, encode_as_buffers
 from sybline.storage.log import records
 from sybline.storage.log.records import (
     COMMAND,
@@ -28,7 +28,7 @@ ALTERED = ChecksummedEntry(8, 2, COMMAND, b"pay 90", SOUND.checksum)
     [Append(3, 7, 2, 6, 1, (SOUND, Entry(9, 3, NO_OP, b""))), Append(3, 7, 2, 6, 1, ()), Propose(b"pay 10")],
 )
 def test_every_flipped_bit_of_a_frame_is_rejected(message: Message) -> None:
-    kind, *parts = encode_with_checksums(message)
+    kind, *parts = encode_as_buffers(message)
     body = b"".join(parts)
     assert decode(kind, body) == message
     for bit in range(8 * len(body)):
@@ -37,7 +37,7 @@ def test_every_flipped_bit_of_a_frame_is_rejected(message: Message) -> None:
 
 
 def test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader() -> None:
-    kind, *parts = encode_with_checksums(Append(3, 7, 2, 6, 1, (ALTERED,)))
+    kind, *parts = encode_as_buffers(Append(3, 7, 2, 6, 1, (ALTERED,)))
     with pytest.raises(BadFrame, match="fails its checksum"):
         decode(kind, b"".join(parts))
 
@@ -57,7 +57,7 @@ def test_record_checksum_fails_if_the_payload_changed_after_the_leader_appended_
             test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader,
         ),
         (
-            Edit(messages, "encode_with_checksums", "payload_checksum(entry)", "crc32(entry.payload)"),
+            Edit(messages, "_encode_append", "payload_checksum(entry)", "crc32(entry.payload)"),
             test_a_follower_rejects_a_payload_that_changed_in_the_memory_of_the_leader,
         ),
         (

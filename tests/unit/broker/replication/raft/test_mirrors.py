@@ -133,8 +133,8 @@ def test_start_replaces_an_outdated_mirror_of_the_root_file():
     assert_checkpoint_is_mirrored(member)
 
 
-def test_no_mirror_is_written_before_state_version_6(monkeypatch):
-    monkeypatch.setattr(versions, "KNOWN", 5)
+def test_no_mirror_is_written_below_the_floor(monkeypatch):
+    monkeypatch.setattr(versions, "KNOWN", versions.FLOOR - 1)
     member = Scene(1).leader
     assert not member.files("mirror-*")
     assert not [name for name in member.disk.names(GROUP) if name.startswith("mirror-")]
@@ -192,7 +192,7 @@ def start_with_damage():
         (Edit(LocalRepair, "_check_checkpoint", "name.removeprefix(MIRROR_PREFIX)", "name"), start_with_damage),
         (Edit(LocalRepair, "_check_checkpoint", "info.names()[1:]", "()"), start_with_damage),
         (
-            Edit(Checkpointing, "begin", "self._state.version >= versions.MIRRORS", "False"),
+            Edit(Checkpointing, "begin", "self._state.version >= versions.FLOOR", "False"),
             test_checkpoint_is_mirrored_before_the_previous_one_is_deleted,
         ),
         (

@@ -1,8 +1,11 @@
 """Intact files in the wrong place are never delivered from, and never cause the removal of other files."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from sybline.replication.raft import applier
+from sybline.replication.raft.repair import origins
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
 from sybline.state_machine import commands as c
@@ -116,7 +119,7 @@ def test_backup_reads_headers_that_earlier_releases_accept():
         assert b"".join(snapshot.read_file(name, at, 13) for at in range(0, 91, 13)) == whole[:91]
 
 
-def test_only_files_from_state_version_7_on_name_the_uid(monkeypatch):
+def test_only_files_from_the_floor_on_name_the_uid(monkeypatch):
     def formats(member):
         return {data[8] for path, data in contents(member).items() if parse_record_file_name(path.name)}
 
@@ -125,7 +128,7 @@ def test_only_files_from_state_version_7_on_name_the_uid(monkeypatch):
         scene, member, foreign = twins()
     assert formats(member) == {1}
     assert not member.disk.exists(GROUP / "ORIGIN")
-    scene.apply(c.RaiseVersion(7))
+    scene.apply(c.RaiseVersion(versions.FLOOR))
     scene.extend(20)
     assert formats(member) == {1, 7}
     # It names no UID, and no neighbour contradicts it.
@@ -137,8 +140,9 @@ def test_only_files_from_state_version_7_on_name_the_uid(monkeypatch):
     scene.require_everything()
 
 
-def test_neighbours_and_mirrors_expose_foreign_files_before_state_version_7(monkeypatch):
-    monkeypatch.setattr(versions, "KNOWN", 6)
+def test_neighbours_and_mirrors_expose_foreign_files_that_name_no_uid(monkeypatch):
+    # Release 0.6.0 stored such directories: they have mirrors, but no ORIGIN.
+    monkeypatch.setattr(origins, "versions", SimpleNamespace(FLOOR=versions.KNOWN + 1))
     scene = Scene()
     monkeypatch.setattr(f"{__name__}.SIZE", SIZE + 1)
     member, foreign = scene.members[0], OtherScene(seed=2).members[0]

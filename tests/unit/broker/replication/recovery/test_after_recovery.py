@@ -5,12 +5,10 @@ from pathlib import Path
 import pytest
 
 from sybline import limits
-from sybline.replication.raft.node import CheckpointThresholds
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
 from sybline.storage.files import RealFiles
-from tests.support.members import SMALL, Group, Root, engine_of, messages, running
-from tests.support.waiting import wait_for
+from tests.support.members import SMALL, Group, Root, messages, running
 
 BODY = bytes(limits.APPEND_BYTES_MAX // 2)
 # more than one AppendEntries can have, so that the new member commits the part before the recovery separately
@@ -40,18 +38,3 @@ async def test_member_that_joins_after_recovery_stays_in_the_new_cluster_across_
         await group.equal_states()
         assert (await group.formed()).cluster_uid == made.cluster_uid
         assert messages(group.running[joiner]) == MESSAGES
-
-
-@pytest.mark.slow
-async def test_later_messages_get_own_ids_if_only_the_checkpoint_has_the_state_version(tmp_path: Path) -> None:
-    async with running(Group(tmp_path, checkpoint=CheckpointThresholds(entries=20))) as group:
-        await group.formed()
-        leader = await group.leader()
-        root = await Root.create(leader)
-        for _ in range(60):
-            await root.publish(leader, b"job")
-        await group.equal_states()
-        await wait_for(lambda: engine_of(group.running[1]).journal.checkpoint_index > 20, what="a checkpoint")
-        await group.stop()
-        survivor = read_survivor(files := RealFiles(), group.data_dir(1))
-        assert make_sole_voter(files, survivor, options=SMALL).origin.has_own_ids

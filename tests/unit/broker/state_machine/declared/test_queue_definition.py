@@ -14,8 +14,9 @@ from sybline.definitions.model import Definitions, definitions_from_responses
 from sybline.queue_options import DEFAULTS
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion, Tick
+from sybline.state_machine.declared import arguments
+from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.declared_queue import Declared
-from sybline.state_machine.declared.legacy_options import write_legacy_declaration
 from sybline.state_machine.declared.policy_keys import read_definition
 from sybline.state_machine.declared.queue_definition import derive_options, derive_options_without_policy
 from sybline.state_machine.declared.stored_options import StoredOptions
@@ -27,6 +28,20 @@ from tests.support.queue_definitions import declaration_of, random_definition, r
 from tests.support.released_logs import replay_pinned
 from tests.support.repository import ROOT
 from tests.unit.broker.state_machine.declared import derived_options
+
+
+def write_legacy_declaration(definition):
+    """Return the `declaration` that state versions up to 4 stored for a definition."""
+    if not definition.type:
+        return b""
+    flags = {
+        "durable": definition.durable,
+        "auto_delete": derive_options_without_policy(definition).features.auto_delete,
+    }
+    table = {
+        name: value for name, value in definition.decoded_arguments.items() if name in arguments.EFFECTIVE_ARGUMENTS
+    }
+    return write_declaration(flags | table | {arguments.QUEUE_TYPE: definition.type})
 
 
 def test_effective_options_of_random_queues_and_policies_round_trip_through_the_stored_format():

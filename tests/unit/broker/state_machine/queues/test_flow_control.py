@@ -101,7 +101,6 @@ def test_flow_control_options_require_state_version_6() -> None:
     for command in (
         c.DeclareQueue(caller, "q", "q", 10, -1, False, definition=definition),
         c.ConfigureQueue(caller, "q", 10, -1, 0, QueueFeatures(rate_burst=1)),
-        c.PutPolicy(caller, c.Policy("p", "", '{"paused": false}')),
     ):
         assert versions.required_state_version(command) == 6
 

@@ -1,7 +1,5 @@
 """What release 0.7.0 does where state version 8 has another rule."""
 
-from unittest import mock
-
 from sybline.state_machine import commands as c
 from sybline.state_machine.queues.structures.error_texts import NOT_KEPT
 from tests.support.replicas import ranges_of
@@ -68,6 +66,5 @@ def delayed_exchange_routes_at_the_publish(log):
 @before("SCHEDULES")
 def headers_of_a_schedule_are_ordinary_ones(log):
     log.queue("q")
-    with mock.patch.object(c.messages, "read_occurrence", return_value=None):  # That release proposes them.
-        log.send("q", (b"job",) * 2, headers=occurrence(log.now_ms))
+    log.send("q", (b"job",) * 2, headers=occurrence(log.now_ms))
     assert len(log.ids("q")) == 2

@@ -26,7 +26,7 @@ from sybline.state_machine.commands import (
     Tick,
 )
 from sybline.state_machine.commands.version_check import check_declared_versions
-from sybline.state_machine.declared.policy_keys import INERT_KEYS, KEYS_SINCE, read_definition
+from sybline.state_machine.declared.policy_keys import EFFECTIVE_KEYS, INERT_KEYS, read_definition
 from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.versions import Stored, StoredMap, required_state_version
@@ -119,7 +119,7 @@ async def test_last_release_applies_every_option_and_policy_key_that_its_state_v
                 if (queue := script.machine.queue(f"{name}-changed")) is not None:
                     await queues.redefine(queue, request)
     values = (5_000, True, "x", "7D", "drop-head", "at-least-once")
-    for key, value, is_operator in product((*KEYS_SINCE, *sorted(INERT_KEYS)), values, (False, True)):
+    for key, value, is_operator in product((*EFFECTIVE_KEYS, *sorted(INERT_KEYS)), values, (False, True)):
         policy = Policy("p", "^q1.$", msgspec.json.encode({key: value}).decode(), is_operator=is_operator)
         with suppress(ValueError, MembersTooOld):
             read_definition(policy.definition, is_operator=is_operator)

@@ -25,9 +25,9 @@ RETRY_S: Final = 30.0
 
 
 def write_missing_mirrors(core: RaftCore, state: ReplicatedState) -> Steps[None]:
-    """Write missing mirrors forever, once the state version allows them."""
+    """Write missing mirrors forever, once the state has reached the floor. Until then, the disk format stays."""
     journal, checkpoints = core.journal, core.journal.checkpoints
-    while state.version < versions.MIRRORS:
+    while state.version < versions.FLOOR:
         yield None
     while True:
         try:

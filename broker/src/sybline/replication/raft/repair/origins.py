@@ -18,12 +18,12 @@ RETRY_S: Final = 5.0
 
 
 def record_origin(core: RaftCore, state: ReplicatedState, checkpointing: Checkpointing) -> Steps[None]:
-    """Write ORIGIN if it is missing, once the state version allows it and the member's files are sound."""
+    """Write ORIGIN if it is missing, once the state has reached the floor and the member's files are sound."""
     journal, owner = core.journal, core.journal.directory.owner
     while owner.inherited is None:
         yield None
         uid = journal.cluster_uid
-        if state.version < versions.FILE_ORIGINS or not uid:
+        if state.version < versions.FLOOR or not uid:
             continue
         if core.configurations.at(core.applied_index).cluster_uid != uid:  # It has yet to apply its recovery.
             continue

@@ -1,6 +1,6 @@
 """Fetches log entries and stream index pages from peers for repairs, and serves such requests. It needs no leader."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from sybline import limits
@@ -19,10 +19,9 @@ RESPONSE_S: Final = 5.0
 class PeerCopies:
     """Requests copies of entries and pages from peers, one request at a time."""
 
-    def __init__(self, core: RaftCore, state: ReplicatedState, supports_repairs: Callable[[int], bool]) -> None:
+    def __init__(self, core: RaftCore, state: ReplicatedState) -> None:
         self._core = core
         self._state = state
-        self._supports_repairs = supports_repairs
         self.connected: set[int] = set()
         self._request = core.clock.wall_ms()  # So that no response to an earlier process fits.
         self._reply: RepairReply | None = None
@@ -103,7 +102,7 @@ class PeerCopies:
     ) -> Steps[RepairReply | None]:
         core = self._core
         self._request, self._reply = self._request + 1, None
-        if peer in self.connected and peer not in self._silent and self._supports_repairs(peer):
+        if peer in self.connected and peer not in self._silent:
             core.post(peer, RepairRequest(self._request, indexes, page))
             if not (yield from wait(core, RESPONSE_S, lambda: self._reply or peer not in self.connected)):
                 self._silent.add(peer)

@@ -6,7 +6,7 @@ it fetches those from the peers. Progress is kept, so a later round repairs only
 
 import contextlib
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -53,14 +53,13 @@ class Repairs:
         state: ReplicatedState,
         checkpointing: Checkpointing,
         *,
-        supports_repairs: Callable[[int], bool],
         scrub_interval_s: float,
     ) -> None:
         self._core = core
         self._state = state
         self._journal = core.journal
         self._checkpointing = checkpointing
-        self.copies = PeerCopies(core, state, supports_repairs)
+        self.copies = PeerCopies(core, state)
         self.scrubber = Scrubber(core, state, scrub_interval_s)
         routines = (
             self._run,
