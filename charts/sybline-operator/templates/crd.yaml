@@ -103,7 +103,8 @@ spec:
                 default: ''
               maxStateVersion:
                 description: Holds the state version and the disk format, so that the image can be rolled back. Set it to
-                  status.stateVersion before an upgrade, and remove it to finish. It restarts no member.
+                  status.stateVersion before an upgrade, and remove it to finish. It restarts no member. A value below the
+                  state version of the last release makes the spec invalid.
                 type: integer
                 minimum: 5
                 maximum: 1000
@@ -398,8 +399,7 @@ spec:
                 default:
                   store: Log
               oidc:
-                description: Logins with the JWTs of an OpenID Connect provider. It needs Sybline 0.5.0 or newer. A change
-                  triggers a rolling restart.
+                description: Logins with the JWTs of an OpenID Connect provider. A change triggers a rolling restart.
                 type: object
                 required: [issuer, audience]
                 properties:
@@ -519,8 +519,7 @@ spec:
                           pattern: ^[^\x00-\x1f]+$
                     maxItems: 100
               serviceAccounts:
-                description: Logins of pods without a password. It needs Sybline 0.5.0 or newer. A change triggers a rolling
-                  restart.
+                description: Logins of pods without a password. A change triggers a rolling restart.
                 type: object
                 properties:
                   enabled:
@@ -664,8 +663,7 @@ spec:
                     minLength: 1
                     maxLength: 253
               amqp:
-                description: The AMQP 0-9-1 listener, for RabbitMQ clients. It needs Sybline 0.3.0 or newer. A change triggers
-                  a rolling restart.
+                description: The AMQP 0-9-1 listener, for RabbitMQ clients. A change triggers a rolling restart.
                 type: object
                 properties:
                   enabled:
@@ -685,19 +683,19 @@ spec:
                     maximum: 50000
                   drainSeconds:
                     description: How long a terminating member waits for the acks of AMQP consumers. The pods' grace period
-                      grows with it. Defaults to 20. Needs release 0.6.0.
+                      grows with it. Defaults to 20.
                     type: integer
                     minimum: 0
                     maximum: 86400
                   drainTurns:
                     description: In how many turns a terminating member pauses its busy workers, while the others keep working.
-                      Each turn has an equal share of drainSeconds. Defaults to 1. Needs release 0.8.0.
+                      Each turn has an equal share of drainSeconds. Defaults to 1.
                     type: integer
                     minimum: 1
                     maximum: 10
               management:
-                description: RabbitMQ's management HTTP API, for its monitors and autoscalers. Members of a release before
-                  0.4.0 ignore it. A change triggers a rolling restart.
+                description: RabbitMQ's management HTTP API, for its monitors and autoscalers. A change triggers a rolling
+                  restart.
                 type: object
                 properties:
                   enabled:
@@ -2240,7 +2238,7 @@ spec:
                       description: Version of Sybline that it runs.
                       type: string
                     integrity:
-                      description: Damage and repairs. Members report them from release 0.6.0 on.
+                      description: Damage and repairs.
                       type: object
                       properties:
                         damagedFiles:

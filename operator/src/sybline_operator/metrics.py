@@ -44,7 +44,7 @@ class Metrics:
     def __init__(self) -> None:
         self.registry = CollectorRegistry()
         ProcessCollector(registry=self.registry)
-        # These metrics keep the names of release 0.1.0, because dashboards and alerts use them.
+        # Dashboards and alerts depend on the names of these metrics.
         self.reconciles = self._counter(
             "looks",
             "Finished reconciles, by outcome: ended, unanswered (by the API server or members) or crashed",

@@ -1,26 +1,19 @@
 """Backups and restores in whole reconciles, with Jobs whose outcome the test decides."""
 
-from dataclasses import replace
-
 import pytest
-import yaml
 
 from sybline.cli.main import build_parser
-from sybline_operator.cluster.backups import Backups, why_members_too_old_for_backups
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, network
 from sybline_operator.manifests.workload import pod_template
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import RESTORE_ANNOTATION, Names
-from sybline_operator.planning.decision import Goal
 from sybline_operator.reconcile import Context, reconcile
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from tests.support.backup_jobs import BACKUP, BUCKET, JOBS, RESTORE, begin_restore, end_job
 from tests.unit.operator.desired import NAMES, wanted
 from tests.unit.operator.kube import CLAIM, CLUSTER, NOW, ROOT, WORKLOAD, Kube, reconcile_once, settle
-from tests.unit.operator.planner_loop import settle as settle_world
-from tests.unit.operator.world import World
 
 SEED = f"{ROOT}/configmaps/orders-seed"
 REQUEST = "/apis/sybline.io/v1alpha1/namespaces/shop/syblinebackups/now"
@@ -131,25 +124,6 @@ def test_pending_backup_reports_missing_configuration_or_a_missing_or_unavailabl
     assert reason() == "ClusterNotFound"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("version", "phase"), [("0.2.0", "Failed"), ("0.3.0", "Running"), ("0.20.0", "Running")])
-def test_backup_fails_while_a_member_lacks_online_backup_support(kube: Kube, version: str, phase: str) -> None:
-    world = World("a")
-    settle_world(world, Goal(3, "a"))
-    seen = world.observe()
-    statuses = {pod: replace(each, version="0.4.0") for pod, each in seen.statuses.items()}
-    statuses["orders-1"] = replace(statuses["orders-1"], version=version)
-    add_request(kube)
-    Backups(KubernetesApi(kube.new_client()), wanted(backup=BACKUP), {}, now=NOW).reconcile(
-        is_bootstrapped=True,
-        is_available=True,
-        too_old=why_members_too_old_for_backups(replace(seen, statuses=statuses)),
-    )
-    status, has_job = kube.objects[REQUEST]["status"], any(path.startswith(JOBS) for path in kube.objects)
-    assert (status["phase"], has_job) == (phase, phase == "Running")
-    assert status["message"].endswith("are older: orders-1") == (phase == "Failed")
-
-
 def hold_open(kube: Kube, path: str) -> None:
     """Give the pod of an ended Job a sidecar that still runs."""
     del kube.objects[path]["status"]
@@ -248,16 +222,7 @@ def test_backup_jobs_get_service_mesh_labels_resource_limits_and_proxy_variables
 
 
 def test_restore_job_is_configured_with_the_max_state_version_from_the_spec() -> None:
-    desired = wanted(backup=BACKUP, bootstrap={"from": {}}, maxStateVersion=5)
+    desired = wanted(backup=BACKUP, bootstrap={"from": {}}, maxStateVersion=500)
     pod = backup.restore_job(desired, desired.spec.bootstrap.source, voters=1)["spec"]["template"]
     [container] = pod["spec"]["containers"]
-    mounts = {each["name"]: each["mountPath"] for each in container["volumeMounts"]}
-    files = {
-        f"{mounts[volume['name']]}/{item['path']}": yaml.safe_load(
-            pod["metadata"]["annotations"][item["fieldRef"]["fieldPath"].split("'")[1]]
-        )
-        for volume in pod["spec"]["volumes"]
-        for item in volume.get("downwardAPI", {}).get("items", ())
-    }
-    config = build_parser().parse_args(container["args"]).config
-    assert files == {f"{config}": {}, f"{config}.optional": {"member": {"max_state_version": 5}}}
+    assert "--set=member.max_state_version=500" in container["args"]

@@ -80,7 +80,7 @@ def test_invalid_definitions_spec_error_names_the_field(spec: Json, words: str) 
     [
         (None, "the ConfigMap queues does not exist"),
         ("queues: {orders: {limit: 5}}", "definitions.yaml line 1: queues: orders: 'limit' is unknown"),
-        ("queues: [", "definitions.yaml line 1, column 10: not valid YAML"),
+        ("queues: [", "definitions.yaml line 2, column 1: not valid YAML"),
         (
             "users: {ann: {password_file: ann}}",
             "definitions.yaml line 1: users: ann: neither the ConfigMap nor",

@@ -1,6 +1,5 @@
-"""`spec.amqp`: it opens one port on request, restarts the members for it, and stops no member of an earlier release."""
+"""`spec.amqp`: it opens one port on request, and restarts the members for it."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -9,20 +8,17 @@ import yaml
 from sybline import limits
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import workload
-from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.configuration import (
     CONFIG_KEY,
     OPTIONAL_CONFIG_KEY,
     config_map,
     settings_requiring_restart,
 )
-from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.observation import ObservedCluster
+from sybline_operator.planning.decision import Goal
 from sybline_operator.planning.restarts import RestartCause, assess_restart
 from sybline_operator.planning.steps import RestartPod
 from sybline_operator.resource.parsing import SpecError, parse_spec
 from sybline_operator.resource.restarts import Restarts
-from sybline_operator.status import build_cluster_status
 from tests.support.observed_clusters import NOON, running, wish
 from tests.support.operator_specs import ON, SCHEMA, SHOP, files, member_settings, objects
 from tests.unit.operator import kube as api
@@ -95,46 +91,6 @@ def test_amqp_config_and_endpoint_stay_unchanged_while_a_restart_awaits_approval
     optional = kube.objects[f"{api.ROOT}/configmaps/orders-config"]["data"][OPTIONAL_CONFIG_KEY]
     assert yaml.safe_load(optional)["amqp"] == ON
     assert kube.objects[api.CLUSTER]["status"]["endpoints"]["amqp"] == "orders.shop.svc:5671"
-
-
-def observe(desired: Wanted, version: str, *, is_restarted: bool = True) -> ObservedCluster:
-    """Return a cluster whose StatefulSet is as desired, and whose members report this version."""
-    template = workload.pod_template(desired)
-    world = World("before")
-    settle(world, Goal(3, "before"))
-    if is_restarted:
-        settle(world, Goal(3, workload.template_hash(template)))
-    seen = world.observe()
-    assert seen.workload is not None
-    return replace(
-        seen,
-        workload=replace(seen.workload, template=template, template_hash=workload.template_hash(template)),
-        statuses={pod: replace(status, version=version) for pod, status in seen.statuses.items()},
-    )
-
-
-def degraded(seen: ObservedCluster) -> str:
-    _, conditions = build_cluster_status(seen, Plan(), Goal(3, "a", may_share_nodes=True), generation=1)
-    return next(f"{each.reason}: {each.message}" for each in conditions if each.type == "Degraded")
-
-
-@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_image_too_old_for_amqp_sets_the_degraded_condition_with_upgrade_advice(version: str) -> None:
-    assert degraded(observe(wanted(amqp=ON, image="sybline:old"), version)) == (
-        "MembersTooOld: spec.amqp needs Sybline 0.3.0 or newer, but the image sybline:old is older and serves no AMQP: "
-        "set a newer spec.image, or remove spec.amqp"
-    )
-
-
-@pytest.mark.parametrize(
-    ("amqp", "version", "is_restarted"),
-    [(ON, "0.3.0", True), (ON, "0.10.0", True), ({}, "0.1.0", True), (ON, "0.1.0", False)],
-    ids=["new", "much newer", "not asked for", "upgrade in the same change"],
-)
-def test_outdated_image_is_not_reported_unless_it_is_running_with_amqp_enabled(
-    amqp: Json, version: str, is_restarted: bool
-) -> None:
-    assert degraded(observe(wanted(amqp=amqp), version, is_restarted=is_restarted)) == "AllFit: "
 
 
 @pytest.mark.parametrize(

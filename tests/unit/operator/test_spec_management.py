@@ -1,4 +1,4 @@
-"""`spec.management`: it opens one port on request, and stops no member of an earlier release."""
+"""`spec.management`: it opens one port on request."""
 
 from pathlib import Path
 

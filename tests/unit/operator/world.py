@@ -8,6 +8,7 @@ It refuses steps that the broker or the API server would refuse, and raises Asse
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from sybline.state_machine.versions import KNOWN
 from sybline_operator.cluster.claims import read_recorded_members
 from sybline_operator.names import Names
 from sybline_operator.planning.observation import (
@@ -123,6 +124,7 @@ class World:
     members: list[Member] = field(default_factory=list)
     leader: int = 0
     version: int = 0
+    state_version: int = KNOWN
     next_id: int = 1
     next_uid: int = 1
     founded: int = 0  # how often a cluster was founded
@@ -286,7 +288,7 @@ class World:
         membership = None
         if self.has_quorum and self.leader:
             membership = ObservedMembership(
-                self.version, self.cluster_uid, True, 1, tuple(self._seen(m) for m in self.members)
+                self.version, self.cluster_uid, True, 1, tuple(self._seen(m) for m in self.members), self.state_version
             )
         workload = None
         if self.has_workload:

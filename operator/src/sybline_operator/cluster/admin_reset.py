@@ -48,7 +48,7 @@ class AdminReset:
                     self._refresh_mounts(request, seen)
                 return (
                     f"the password is being reset to that in the Secret {self.wanted.names.admin_secret}: members read "
-                    "the request within two minutes, and need a quorum and release 0.7.0 or newer"
+                    "the request within two minutes, and need a quorum"
                 )
         except ApiError as error:
             if not is_rejection_or_webhook_failure(error):

@@ -86,7 +86,7 @@ class Backups:
     def reconcile(self, *, is_bootstrapped: bool, is_available: bool, is_asleep: bool = False) -> BackupReport:
         """Apply `spec.backup` and return the backup status.
 
-        `too_old` is the error for outdated members, or "". `is_asleep` suspends the schedules during a hibernation.
+        `is_asleep` suspends the schedules during a hibernation.
         """
         backup = self._wanted.spec.backup
         if backup is None:

@@ -223,7 +223,7 @@ def _parse_member_status(seen: Any) -> ObservedMemberStatus:
         alarms=tuple(seen.short_of),
         settings_outweighed=tuple(seen.settings_outweighed),
         session_store_unreachable_because=seen.session_store_unreachable_because,
-        scrapes=seen.scrapes if seen.HasField("scrapes") else None,
+        scrapes=seen.scrapes,
         last_scrape_age_s=seen.last_scrape_age_ms / 1000,
         configured=tuple(
             ConfiguredMember(each.id, each.name, each.role == admin_pb2.MEMBER_ROLE_VOTER) for each in seen.configured

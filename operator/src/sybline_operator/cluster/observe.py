@@ -317,7 +317,7 @@ def read_credentials(secret: Json | None) -> Credentials | None:
         name, password = (base64.b64decode(data[key]).decode() for key in ("username", "password"))
     except ValueError:  # not base64, or not UTF-8
         return None
-    # Members strip white space around both. Those of release 0.1.0 strip only one newline after the password.
+    # Members strip white space around both. Hashes that release 0.1.0 stored lack only one final newline.
     return Credentials(trim(name), password.removesuffix("\n").removesuffix("\r"))
 
 

@@ -39,14 +39,10 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedClus
 
 def _monitored_condition(seen: ObservedCluster, interval_s: float) -> Condition:
     """Return the Monitored condition: whether Prometheus scraped each member recently. New pods get a grace period."""
-    counting = {pod: status for pod, status in seen.statuses.items() if status.scrapes is not None}
-    if seen.statuses and not counting:
-        text = "the PodMonitor exists; members before 0.3.0 do not report whether Prometheus scrapes them"
-        return Condition(CONDITION, True, "PodMonitorApplied", text)
     age_s_max = _MISSED_SCRAPES_MAX * interval_s + _DISCOVERY_S
-    scraped = {pod for pod, status in counting.items() if status.scrapes and status.last_scrape_age_s <= age_s_max}
+    scraped = {pod for pod, status in seen.statuses.items() if status.scrapes and status.last_scrape_age_s <= age_s_max}
     starting = {pod.name for pod in seen.pods if pod.running_s <= age_s_max}
-    missed = sorted(counting.keys() - scraped - starting)
+    missed = sorted(seen.statuses.keys() - scraped - starting)
     if scraped and not missed:
         return Condition(CONDITION, True, "Scraped", "Prometheus scrapes the members")
     who = ", ".join(missed) if scraped else "any member"

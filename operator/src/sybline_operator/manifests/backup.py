@@ -16,10 +16,7 @@ from sybline_operator.manifests.common import (
 )
 from sybline_operator.manifests.configuration import (
     ADMIN_DIRECTORY,
-    CONFIG_DIRECTORY,
-    CONFIG_KEY,
     DATA_DIRECTORY,
-    OPTIONAL_CONFIG_KEY,
     PEER_DIRECTORY,
     SECRET_KEY,
 )
@@ -170,25 +167,13 @@ def restore_job(wanted: Wanted, source: RestoreSource, *, voters: int) -> Json:
         f"--voters={voters}",
         "--skip-if-restored",
         *(["--suspend-expiry"] if source.suspend_expiry else []),
+        *([f"--set=member.max_state_version={spec.max_state_version}"] if spec.max_state_version else []),
         *(f"--set={key}={value}" for key, value in settings.items()),
     ]
     template = _job_pod_template(wanted, RESTORE, s3, arguments, [_secret_volume("peer", names.peer_secret)])
     _mount_data(wanted, template, names.claim(0))
     template["spec"]["containers"][0]["env"] += pepper_variables(wanted)
-    if spec.max_state_version:
-        _cap_state_version(template, spec.max_state_version)
     return _job(wanted, names.restore_job, _job_spec(template, source.timeout))
-
-
-def _cap_state_version(template: Json, version: int) -> None:
-    """Pass `max_state_version` in an optional config file, because older images would reject it as a flag."""
-    files = {CONFIG_KEY: "{}", OPTIONAL_CONFIG_KEY: f"member: {{max_state_version: {version}}}"}
-    template["metadata"]["annotations"] |= {f"{GROUP}/{name}": text for name, text in files.items()}
-    items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['{GROUP}/{name}']"}} for name in files]
-    template["spec"]["volumes"].append({"name": "config", "downwardAPI": {"items": items}})
-    [container] = template["spec"]["containers"]
-    container["volumeMounts"].append({"name": "config", "mountPath": CONFIG_DIRECTORY, "readOnly": True})
-    container["args"].append(f"--config={CONFIG_DIRECTORY}/{CONFIG_KEY}")
 
 
 def _source_cluster(wanted: Wanted, source: RestoreSource) -> str:

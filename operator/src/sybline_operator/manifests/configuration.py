@@ -16,8 +16,8 @@ from sybline_operator.names import CLIENT_PORT
 from sybline_operator.resource.sessions import with_session_store_settings
 
 CONFIG_KEY: Final = "sybline.yaml"
-# Members find this file by its name, beside the other one. It has the keys that the operator sets by itself and that
-# earlier releases would reject, because `spec.image` may name any release. They never cause a restart.
+# Members find this file by its name, beside the other one. Its unknown keys are only warnings, so it is the place for
+# keys that the operator sets by itself, whichever release `spec.image` names. They never cause a restart.
 OPTIONAL_CONFIG_KEY: Final = f"{CONFIG_KEY}.optional"
 _OPTIONAL_KEYS: Final = (
     ("admin", "reset_file"),
@@ -25,7 +25,7 @@ _OPTIONAL_KEYS: Final = (
     ("rest", "on_http_port"),
     ("member", "max_state_version"),
 )
-# These sections are in that file too, so that they stop no member of an earlier release. They do cause a restart.
+# These sections are in that file too, but they do cause a restart.
 _LISTENERS: Final = ("amqp", "management")
 CONFIG_DIRECTORY: Final = "/etc/sybline/config"
 DATA_DIRECTORY: Final = "/data/sybline"
@@ -66,7 +66,7 @@ def broker_settings(wanted: Wanted) -> dict[str, Any]:
 
 
 def _trim_values(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Strip white space around the values, because members of release 0.1.0 reject most of it."""
+    """Strip white space around the values, as members do, so that it causes no restart."""
     return {
         key: _trim_values(value) if isinstance(value, Mapping) else trim(value) if isinstance(value, str) else value
         for key, value in settings.items()

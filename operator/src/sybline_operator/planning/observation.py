@@ -171,7 +171,7 @@ class ObservedMembership:
     committed: bool
     term: int
     members: tuple[ObservedMember, ...]
-    state_version: int = 0  # Version of the replicated state; 0 if the members' release does not report it.
+    state_version: int = 0  # Version of the replicated state; 0 if it is unknown.
     state_version_held_back_because: str = ""  # Names the members that prevent a higher version, if any.
     voters_awaited: int = 0  # Members reject publishes until this many vote; 0 if they accept them.
 
@@ -216,7 +216,7 @@ class ObservedMemberStatus:
     alarms: tuple[str, ...] = ()  # Resources with an active alarm, such as disk.
     settings_outweighed: tuple[str, ...] = ()  # Configured values that the cluster overrides.
     session_store_unreachable_because: str = ""  # Empty while logins work.
-    scrapes: int | None = None  # By Prometheus, since its start; None if its release does not count them.
+    scrapes: int = 0  # By Prometheus, since its start.
     last_scrape_age_s: float = 0.0
 
     @property

@@ -13,6 +13,7 @@ from sybline_operator import limits
 from sybline_operator.planning import disks, recovery, storage_class
 from sybline_operator.planning.bootstrap import next_bootstrap_step
 from sybline_operator.planning.decision import Goal, Plan
+from sybline_operator.planning.floor import why_too_old_to_roll
 from sybline_operator.planning.hibernation import plan_hibernation
 from sybline_operator.planning.losses import may_accept_clients
 from sybline_operator.planning.observation import ObservedCluster, ObservedIdentity, ObservedMember, ObservedMembership
@@ -54,8 +55,17 @@ def make_plan(goal: Goal, seen: ObservedCluster) -> Plan:
     if seen.foreign_object:
         text = f"the {seen.foreign_object} exists already and belongs to another owner"
         return Plan(waiting=text, refusal=Refusal.FOREIGN_OBJECT)
-    awake = _plan_awake(goal, seen)
+    too_old = why_too_old_to_roll(goal, seen)
+    awake = _plan_without_restarts(goal, seen, too_old) if too_old else _plan_awake(goal, seen)
     return plan_hibernation(goal, seen, awake) if goal.hibernate else awake
+
+
+def _plan_without_restarts(goal: Goal, seen: ObservedCluster, too_old: str) -> Plan:
+    """Plan everything but the new pod template, and then report why the members are too old for it."""
+    plan = _plan_awake(replace(goal, may_restart=False, may_repair=False), seen)
+    if plan.step is None and plan.refusal in (None, Refusal.RESTART_WAITS):
+        return Plan(waiting=too_old, refusal=Refusal.MEMBERS_TOO_OLD)
+    return plan
 
 
 def _plan_awake(goal: Goal, seen: ObservedCluster) -> Plan:

@@ -59,7 +59,7 @@ class Refusal(StrEnum):
     # Members reject logins, for example after a wrong Redis password.
     SESSION_STORE_UNREACHABLE = "SessionStoreUnreachable"
     SETTINGS_REFUSED = "SettingsRefused"  # A member keeps its previous settings.
-    MEMBERS_TOO_OLD = "MembersTooOld"  # Their release lacks a feature that the spec asks for.
+    MEMBERS_TOO_OLD = "MembersTooOld"  # Their state version is too low for a rolling restart.
 
 
 # Only a user can resolve these refusals, and the user's change triggers a reconcile.

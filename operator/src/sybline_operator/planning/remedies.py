@@ -27,7 +27,7 @@ NEXT_STEP: Final[dict[str, str]] = {
     Refusal.CERTIFICATE_UNUSABLE: "provide a certificate that members can use",
     Refusal.CERTIFICATE_EXPIRED: "renew the certificate at its source",
     Refusal.SETTINGS_REFUSED: "correct spec.config, or set a newer spec.image",
-    Refusal.MEMBERS_TOO_OLD: "set a newer spec.image, or remove the field that needs it",
+    Refusal.MEMBERS_TOO_OLD: "upgrade during a hibernation, or revert the spec; see docs/operations/upgrade.md",
 }
 AWAITED: Final[dict[str, str]] = {
     Refusal.SPEC_REFUSED: "the missing object, or for the API server to accept one",

@@ -109,7 +109,9 @@ def login_settings(oidc: Oidc | None, accounts: ServiceAccounts) -> dict[str, st
             "roles": ",".join(each.text for each in oidc.roles),
             "extra_audiences": ",".join(oidc.extra_audiences),
             "subject_claims": ",".join(oidc.subject_claims),
-            "scope_permissions": "" if oidc.scope_permissions else "false",  # Earlier releases reject the setting.
+            "scope_permissions": ""
+            if oidc.scope_permissions
+            else "false",  # Writing the default would restart members.
         }
         settings |= {f"oidc.{key}": text for key, text in texts.items() if isinstance(text, str) and text}
     if accounts.enabled:

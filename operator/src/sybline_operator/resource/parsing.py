@@ -13,6 +13,7 @@ from pydantic.alias_generators import to_camel
 
 from sybline.config import ConfigError, validate_settings_tree
 from sybline.conventions.identities import RESERVED_PARAMETERS
+from sybline.state_machine.versions import FLOOR
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of, is_greater
 from sybline_operator.names import Names
@@ -74,6 +75,11 @@ def parse_spec(raw: Mapping[str, Any]) -> ClusterSpec:
         )
     if re.search(r"\s", spec.image):
         problems.append(f"spec.image: {spec.image!r} has white space in it, so no pod could be created")
+    if spec.max_state_version is not None and spec.max_state_version < FLOOR:
+        problems.append(
+            f"spec.maxStateVersion is {spec.max_state_version}, but members serve only from state version {FLOOR} on: "
+            "remove it to finish the held upgrade, which can then no longer be rolled back"
+        )
     if spec.definitions is not None and not (spec.definitions.config_map_name or spec.definitions.secret_name):
         problems.append("spec.definitions: name the ConfigMap or the Secret that has the file")
     problems += _check_storage_size(spec)

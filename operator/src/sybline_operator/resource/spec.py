@@ -133,14 +133,14 @@ class Amqp(SchemaModel):
     )
     drain_seconds: int | None = field(
         "How long a terminating member waits for the acks of AMQP consumers. The pods' grace period grows with it. "
-        "Defaults to 20. Needs release 0.6.0.",
+        "Defaults to 20.",
         None,
         minimum=0,
         maximum=86_400,
     )
     drain_turns: int | None = field(
         "In how many turns a terminating member pauses its busy workers, while the others keep working. Each turn has "
-        "an equal share of drainSeconds. Defaults to 1. Needs release 0.8.0.",
+        "an equal share of drainSeconds. Defaults to 1.",
         None,
         minimum=1,
         maximum=10,
@@ -234,9 +234,10 @@ class ClusterSpec(SchemaModel):
     image: str = field("Broker image. Defaults to the operator's brokerImage.", "", stored_default="")
     max_state_version: int | None = field(
         "Holds the state version and the disk format, so that the image can be rolled back. Set it to "
-        "status.stateVersion before an upgrade, and remove it to finish. It restarts no member.",
+        "status.stateVersion before an upgrade, and remove it to finish. It restarts no member. A value below the "
+        "state version of the last release makes the spec invalid.",
         None,
-        minimum=5,
+        minimum=5,  # Stored resources may have such a value. `parse_spec` reports it.
         maximum=1_000,
     )
     run_as_platform_user: bool | None = field(
@@ -287,12 +288,11 @@ class ClusterSpec(SchemaModel):
         "Session store. See docs/operations/redis.md.", Sessions(), stored_default={"store": "Log"}
     )
     oidc: Oidc | None = field(
-        "Logins with the JWTs of an OpenID Connect provider. It needs Sybline 0.5.0 or newer. A change triggers a "
-        "rolling restart.",
+        "Logins with the JWTs of an OpenID Connect provider. A change triggers a rolling restart.",
         None,
     )
     service_accounts: ServiceAccounts = field(
-        "Logins of pods without a password. It needs Sybline 0.5.0 or newer. A change triggers a rolling restart.",
+        "Logins of pods without a password. A change triggers a rolling restart.",
         ServiceAccounts(),
     )
     service: Service = field("The Service that clients connect to.", Service(), stored_default={})
@@ -302,13 +302,11 @@ class ClusterSpec(SchemaModel):
         None,
     )
     amqp: Amqp = field(
-        "The AMQP 0-9-1 listener, for RabbitMQ clients. It needs Sybline 0.3.0 or newer. A change triggers a rolling "
-        "restart.",
+        "The AMQP 0-9-1 listener, for RabbitMQ clients. A change triggers a rolling restart.",
         Amqp(),
     )
     management: Management = field(
-        "RabbitMQ's management HTTP API, for its monitors and autoscalers. Members of a release before 0.4.0 ignore "
-        "it. A change triggers a rolling restart.",
+        "RabbitMQ's management HTTP API, for its monitors and autoscalers. A change triggers a rolling restart.",
         Management(),
     )
     scheduling: Scheduling = field("Scheduling constraints of the members, as in a pod spec.", Scheduling())

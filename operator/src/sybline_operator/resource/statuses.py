@@ -188,7 +188,7 @@ class Member(SchemaModel):
         None,
     )
     version: str | None = field("Version of Sybline that it runs.", None)
-    integrity: MemberIntegrity | None = field("Damage and repairs. Members report them from release 0.6.0 on.", None)
+    integrity: MemberIntegrity | None = field("Damage and repairs.", None)
     alarms: list[str] | None = field(
         "Its active resource alarms: disk, memory or open_files. Absent if it has none.", None, list_type="atomic"
     )

@@ -100,11 +100,6 @@ def test_monitored_condition_stays_true_after_a_member_restart_or_with_a_long_sc
     assert keep(Server(200), {"scrapes": 5, "last_scrape_age_s": 290.0}, interval="5m").is_true
 
 
-def test_members_without_scrape_statistics_are_not_reported_as_unscraped() -> None:
-    assert keep(Server(200), {}, {}).is_true
-    assert keep(Server(200), {}, SCRAPED).is_true
-
-
 def test_unowned_pod_monitor_is_reported_and_not_deleted() -> None:
     labels: Json = {"team": "shop"}
     server = Server(200, {"metadata": {"uid": "7", "labels": labels}})

@@ -118,7 +118,6 @@ def test_config_file_combines_spec_and_operator_settings() -> None:
 
 
 def test_whitespace_around_spec_config_values_is_stripped() -> None:
-    """Members of release 0.1.0 would refuse the file."""
     tree = written(wanted(log={"level": "debug\n"}, limits={"body_bytes_max": " 1MiB"}, queues={"lease_s": 5}))
     assert (tree["log"], tree["limits"], tree["queues"]) == (
         {"level": "debug"},
@@ -151,6 +150,8 @@ def test_config_map_contains_the_config_file() -> None:
 
 
 def test_setting_max_state_version_changes_neither_the_pod_template_nor_the_main_config_file() -> None:
-    held = desired.wanted(maxStateVersion=5)
+    held = desired.wanted(maxStateVersion=500)
     assert (workload.pod_template(held), written(held)) == (workload.pod_template(wanted()), written(wanted()))
-    assert yaml.safe_load(config_map(held, "")["data"][f"{CONFIG_KEY}.optional"])["member"] == {"max_state_version": 5}
+    assert yaml.safe_load(config_map(held, "")["data"][f"{CONFIG_KEY}.optional"])["member"] == {
+        "max_state_version": 500
+    }

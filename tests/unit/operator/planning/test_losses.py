@@ -121,8 +121,8 @@ def test_status_reports_the_state_version_and_what_blocks_its_upgrade() -> None:
     newer = replace(seen.membership, state_version=1, state_version_held_back_because=because)
     status, _ = build_cluster_status(replace(seen, membership=newer), Plan(), GOAL, generation=1)
     assert (status["stateVersion"], status["stateVersionHeldBackBecause"]) == (1, because)
-    status, _ = build_cluster_status(seen, Plan(), GOAL, generation=1)
-    assert status["stateVersion"] is None, "members of an earlier release do not tell"
+    status, _ = build_cluster_status(replace(seen, membership=None), Plan(), GOAL, generation=1)
+    assert status["stateVersion"] is None
 
 
 def placed(*nodes: int, down: int = 0) -> ObservedCluster:
