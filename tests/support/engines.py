@@ -8,14 +8,11 @@ from sybline.api.engines.nghttp2.library import load_library
 from tests.support.needs import missing
 
 ENGINE: Final = os.environ.get("TESTS_GRPC_ENGINE") or "auto"
-DIRECT: Final = "grpcio-direct"  # grpcio without the relay. In tests, "grpcio" always has it.
-_RELAYS: Final = 2_000  # They fit a hard limit of 20,000 open files, beside REST and AMQP.
 
 
 def engine_settings(engine: str) -> dict[str, str]:
-    """Return the settings of a member's process. DIRECT also needs a hard limit of open files below 60,000."""
-    relays = {"SYBLINE_GRPC__MAX_CONNECTIONS": str(_RELAYS)} if engine == "grpcio" else {}
-    return {"SYBLINE_GRPC__ENGINE": engine.removesuffix("-direct"), **relays}
+    """Return the settings of a member's process."""
+    return {"SYBLINE_GRPC__ENGINE": engine}
 
 
 def require_nghttp2() -> None:

@@ -293,7 +293,8 @@ async def test_node_example_of_the_last_release_runs_a_long_job_once_and_then_re
             with running("exec node worker.js", directory, environment, tmp_path / "out") as program:
                 await program.until(lambda: program.entries("started"), "the long job")
                 first = await list_addresses()
-                await wait_until(has_reconnected, what="a new connection", deadline_s=RUN_S, poll_s=0.2)
+                if engine == "nghttp2":  # grpcio ages no connections.
+                    await wait_until(has_reconnected, what="a new connection", deadline_s=RUN_S, poll_s=0.2)
                 await root.publish("jobs", b"next")
                 await program.until(lambda: "next" in program.entries("started"), "the next job")
     assert program.entries("started") == ["long", "next"]

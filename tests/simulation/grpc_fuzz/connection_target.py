@@ -14,7 +14,7 @@ from unittest import mock
 from hyperframe.frame import Frame
 from structlog.testing import capture_logs
 
-from sybline.api.engines import port
+from sybline.api.engines.nghttp2 import server
 from sybline.auth.tokens import hash_token
 from sybline.state_machine.commands import OpenSession
 from sybline.v1 import mq_pb2, streams_pb2
@@ -125,8 +125,8 @@ async def _play(conversation: list[bytes]) -> list[bytes]:
     random.seed(0)  # For the jitter of ages.
     with (
         mock.patch.object(api.hasher, "_run_in_pool", _hash_inline),
-        mock.patch.object(port, "_listen_on_all_addresses", return_value=[None]),
-        mock.patch.object(port, "Acceptor", return_value=mock.Mock(port=1)),
+        mock.patch.object(server, "_listen_on_all_addresses", return_value=[None]),
+        mock.patch.object(server, "Acceptor", return_value=mock.Mock(port=1)),
     ):
         await api.start()
         epoch = api.log.machine.credential(ADMIN).epoch

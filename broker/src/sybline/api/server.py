@@ -61,7 +61,7 @@ class ApiServer:
             host: The address to listen on; "" means all interfaces.
             port: The port; 0 picks a free one.
             reflection: Whether to serve gRPC reflection.
-            connection_age_s: The maximum age of a connection.
+            connection_age_s: The maximum age of a streaming RPC, and of a connection of the engine nghttp2.
             engine: The setting `grpc.engine`.
             credentials: The TLS credentials, or None for plaintext.
             max_connections: The setting `grpc.max_connections`.

@@ -453,14 +453,14 @@ class GrpcSection(Section):
     )
     max_connections: values.GrpcConnections = Field(
         default=limits.CLIENT_CONNECTIONS_MAX,
-        description="Maximum open gRPC connections of this member. `grpcio` uses its relay only if three open files "
-        "are left for each.",
+        description="Maximum open gRPC connections of this member.",
     )
     reflection: values.Flag = Field(default=True, description="Enable gRPC server reflection.")
     connection_age_s: values.ConnectionAge = Field(
         default=limits.CONNECTION_AGE_S_DEFAULT,
         description="Maximum connection age, with 10% jitter. The member then asks the client to reconnect, which "
-        "rebalances clients after a restart. Open calls finish first.",
+        "rebalances clients after a restart. Open calls finish first. The engine `grpcio` ages only streaming RPCs, "
+        "not connections.",
     )
     drain_s: values.DrainTime = Field(
         default=limits.DRAIN_S_DEFAULT,

@@ -22,9 +22,8 @@ class GrpcCredentials:
         With `is_login` (certificate login is enabled), a client certificate is requested even if none is required.
         """
         self._current = current
-        self.requires_certificate = require_client_certificate
+        self._requires_certificate = require_client_certificate
         self._unless_required = ssl.CERT_OPTIONAL if is_login else ssl.CERT_NONE
-        self._ciphers = _HTTP2_CIPHERS
         self._built: tuple[Pem, ssl.SSLContext] | None = None
 
     def for_grpcio(self) -> grpc.ServerCredentials:
@@ -40,7 +39,7 @@ class GrpcCredentials:
         return grpc.dynamic_ssl_server_credentials(
             _grpc_certificate_config(given),
             fetch_rotated_certificate,  # type: ignore[arg-type]  # None means "unchanged", which the stubs do not know
-            require_client_authentication=self.requires_certificate,
+            require_client_authentication=self._requires_certificate,
         )
 
     def context(self) -> ssl.SSLContext:
@@ -51,10 +50,10 @@ class GrpcCredentials:
         """
         pem = self._current()
         if self._built is None or self._built[0] is not pem:
-            verify = ssl.CERT_REQUIRED if self.requires_certificate else self._unless_required
+            verify = ssl.CERT_REQUIRED if self._requires_certificate else self._unless_required
             context = build_listening_context(pem, TlsRequirements("clients", ssl.TLSVersion.TLSv1_2, verify))
             context.set_alpn_protocols([ALPN_HTTP2])
-            context.set_ciphers(self._ciphers)
+            context.set_ciphers(_HTTP2_CIPHERS)
             self._built = pem, context
         return self._built[1]
 

@@ -14,12 +14,11 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from sybline import limits
-from sybline.api.engines.grpcio_direct import build_port_options
+from sybline.api.engines.grpcio import build_server_options
 from sybline.state_machine.commands import Enqueue
 from tests.support.api_server import Api, build_server, serving_api
 from tests.support.client import Client
 from tests.support.cluster import CHANNEL_OPTIONS
-from tests.support.engines import DIRECT
 from tests.support.raw_grpc import raw_unary
 from tests.support.waiting import HANG_S, wait_for
 
@@ -74,7 +73,7 @@ def _is_in_use(host: str, port: int) -> bool:
 async def test_all_server_options_are_valid_grpc_options(api: Api) -> None:
     """gRPC silently ignores unknown options."""
     library = Path(cygrpc.__file__).read_bytes()
-    options = build_port_options(api.server.build_listener())
+    options = build_server_options(api.server.build_listener())
     unknown = [name for name in options if name.encode() + b"\0" not in library]
     assert unknown == []
 
@@ -159,10 +158,9 @@ async def test_reflection_can_be_switched_off() -> None:
 
 
 # --- the end ---
-@pytest.mark.parametrize("engine", ["grpcio", DIRECT])
-async def test_listener_failure_stops_the_member(engine: str) -> None:
+async def test_listener_failure_stops_the_member() -> None:
     """Otherwise the process would report itself healthy with its port closed."""
-    async with serving_api(engine=engine) as api:
+    async with serving_api(engine="grpcio") as api:
         await api.server.engine._server.stop(None)
         await wait_for(lambda: api.ended_because, what="the end")
         assert api.ended_because == ["client API ended"]

@@ -1,4 +1,4 @@
-"""The interface and configuration of a gRPC engine. Both engines enforce the same limits."""
+"""The interface and configuration of a gRPC engine."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -30,7 +30,7 @@ class Listener:
     unread_bytes: int  # A client may send at most this much on a call before the handler reads it.
     connections_max: int
     room: MemoryRoom  # It admits the connections of nghttp2.
-    connection_age_s: float
+    connection_age_s: float  # Only nghttp2 ages connections.
     connection_grace_s: float  # An aged connection is closed after this time, even if it has calls.
 
 

@@ -1,11 +1,11 @@
-"""Runs a test on each gRPC engine, and on grpcio without its relay."""
+"""Runs a test on each gRPC engine."""
 
 import pytest
 
-from tests.support.engines import DIRECT, require_nghttp2
+from tests.support.engines import require_nghttp2
 
 
-@pytest.fixture(params=["nghttp2", "grpcio", DIRECT])
+@pytest.fixture(params=["nghttp2", "grpcio"])
 def engine(request: pytest.FixtureRequest) -> str:
     if request.param == "nghttp2":
         require_nghttp2()

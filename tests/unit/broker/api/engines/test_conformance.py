@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from sybline import limits
-from sybline.api.engines import grpcio_direct
+from sybline.api.engines import grpcio
 from sybline.state_machine.commands import Enqueue
 from sybline.tls.files import Pem
 from sybline.tls.grpc_credentials import GrpcCredentials
@@ -21,7 +21,6 @@ from tests.support import raw_http2 as h2
 from tests.support.api_server import Api, build_server, serving_api
 from tests.support.certificates import Authority, client_context, server_credentials, write_material
 from tests.support.client import Client
-from tests.support.engines import DIRECT
 from tests.support.raw_http2 import raw_client
 from tests.support.streams import frame
 from tests.support.tenants import add_tenant, add_vhost, call
@@ -39,13 +38,16 @@ MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
 @pytest.fixture
 async def api(engine: str) -> AsyncIterator[Api]:
     async with serving_api(engine=engine) as serving:
-        assert serving.server.engine.name == engine.removesuffix("-direct")
-        assert isinstance(serving.server.engine, grpcio_direct.DirectGrpcioEngine) == (engine == DIRECT)
+        assert serving.server.engine.name == engine
         yield serving
 
 
 def submit(body: bytes) -> bytes:
     return mq_pb2.MessageInfo(routingKey="q", data=body).SerializeToString()
+
+
+def limit_connections(monkeypatch: pytest.MonkeyPatch, connections: int) -> None:
+    monkeypatch.setattr("sybline.api.server.open_files_max", lambda: limits.OWN_OPEN_FILES_MAX + connections)
 
 
 # --- calls ---
@@ -248,7 +250,7 @@ async def test_client_is_disconnected_at_the_handshake_or_keepalive_timeout(
 
 
 async def test_connections_above_the_limit_are_closed(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", 1)
+    limit_connections(monkeypatch, 1)
     async with serving_api(engine=engine) as api, raw_client(api.server.port) as first:
         async with raw_client(api.server.port, greets=False) as second:
             await second.until_closed()
@@ -257,7 +259,9 @@ async def test_connections_above_the_limit_are_closed(engine: str, monkeypatch: 
         assert await first.status(1) == OK
 
 
-@pytest.mark.parametrize("by_age", [True, False])
+@pytest.mark.parametrize(
+    ("engine", "by_age"), [("nghttp2", True), ("nghttp2", False), ("grpcio", False)], indirect=["engine"]
+)
 async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> None:
     async with serving_api(engine=engine, connection_age_s=0.3 if by_age else 300) as api:
         async with raw_client(api.server.port) as raw:
@@ -266,8 +270,7 @@ async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> 
             draining = asyncio.create_task(asyncio.sleep(0) if by_age else api.server.drain(HANG_S))
             await raw.until(lambda: raw.goaways and raw.pings)
             raw.send(h2.call(3, IS_LEADER) if by_age else b"", h2.ping(raw.pings[-1], is_ack=True))
-            if engine != "grpcio":  # The relay of grpcio sends the final GOAWAY only when it closes.
-                await raw.until(lambda: len(raw.goaways) == 2)
+            await raw.until(lambda: len(raw.goaways) == 2)
             raw.send(h2.data(1, h2.message(b"")))
             await raw.until_closed()
         await draining
@@ -276,11 +279,20 @@ async def test_goaway_lets_calls_in_flight_finish(engine: str, by_age: bool) -> 
     assert raw.fields[1]["grpc-status"] == raw.fields[last]["grpc-status"] == OK
 
 
+async def test_grpcio_ages_no_connections() -> None:
+    """The deadline of a call, which gRPC's own timers enforce, expires long after the maximum age."""
+    async with serving_api(engine="grpcio", connection_age_s=0.01) as api, raw_client(api.server.port) as raw:
+        raw.send(h2.call(1, WATCH, more=[("grpc-timeout", "500m")]))
+        assert await raw.status(1) != OK
+        raw.send(h2.call(3, IS_LEADER))
+        assert (await raw.status(3), raw.goaways) == (OK, [])
+
+
 @pytest.mark.parametrize("fails", [False, True])
 async def test_no_call_is_cancelled_by_a_drain(api: Api, monkeypatch: pytest.MonkeyPatch, fails: bool) -> None:
     """Clients that call continuously get their responses or errors, and then fail with a call that was not served."""
-    monkeypatch.setattr(grpcio_direct, "_PORT_CLOSES_S_MAX", HANG_S)  # A slow machine closes it late,
-    monkeypatch.setattr(grpcio_direct, "_QUIET_INTERVAL_S", 0.1)  # and brings the clients' next calls late.
+    monkeypatch.setattr(grpcio, "_PORT_CLOSES_S_MAX", HANG_S)  # A slow machine closes it late,
+    monkeypatch.setattr(grpcio, "_QUIET_INTERVAL_S", 0.1)  # and brings the clients' next calls late.
 
     async def count_served_calls() -> int:
         served = 0
@@ -334,7 +346,7 @@ async def test_only_nghttp2_admits_connections_by_memory(api: Api, engine: str) 
 
 
 async def test_only_nghttp2_counts_connections_toward_a_share(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "CLIENT_CONNECTIONS_MAX", 20)
+    limit_connections(monkeypatch, 20)
     async with serving_api(engine=engine) as api:
         await add_tenant(api, "shop", add_vhost(api, "shop", max_share=5))
         async with api.client("shop") as client, raw_client(api.server.port) as raw:

@@ -210,7 +210,7 @@ async def test_slow_client_gets_its_whole_response_after_max_connection_age(
         await context.write(bytes(900_000))
 
     require_nghttp2()
-    monkeypatch.setattr("sybline.api.engines.wire._LINGER_S", 0.01)
+    monkeypatch.setattr("sybline.api.engines.nghttp2.wire._LINGER_S", 0.01)
     async with serving(api, respond, connection_age_s=0.1) as port, raw_client(port, window=2**30) as raw:
         raw.send(h2.window_update(0, 2**30), h2.headers(1, PATH))
         await raw.until(lambda: raw.pings)

@@ -14,7 +14,7 @@ from tests.support.waiting import wait_for
 
 CONSUME, NODE = "/sybline.v1.Streams/Consume", "grpc-node-js/1.14.7"
 
-pytestmark = pytest.mark.parametrize("engine", ["nghttp2", "grpcio"], indirect=True)  # Without the relay it cannot.
+pytestmark = pytest.mark.parametrize("engine", ["nghttp2"], indirect=True)  # grpcio ages no connections.
 
 
 class Worker:

@@ -8,8 +8,8 @@ from typing import Final
 import structlog
 
 from sybline import limits
-from sybline.api.engines.client_connection import GOAWAY_PING, GOAWAY_S, ClientConnection
 from sybline.api.engines.interface import PING_STRIKES_MAX
+from sybline.api.engines.nghttp2.lifetime import GOAWAY_PING, GOAWAY_S, ConnectionLifetime
 from sybline.api.engines.nghttp2.session import ErrorCode, Fields, Http2Session, SessionError
 from sybline.api.engines.nghttp2.shared import PortState
 from sybline.api.engines.nghttp2.stream import Stream
@@ -28,14 +28,13 @@ _PING_ACK_DELAY_S: Final = 0.5
 _PING_ACK_BYTES: Final = 16 * limits.KIB
 
 
-class Connection(ClientConnection):
+class Connection(ConnectionLifetime):
     """One client connection. It handles the events of its socket and HTTP/2 session, and owns its calls."""
 
     session: Http2Session  # It exists while `_is_serving`.
 
     def __init__(self, shared: PortState) -> None:
         super().__init__(shared)
-        self.shared = shared
         self.after_receive: list[Callable[[], None]] = []
         self._streams: dict[int, Stream] = {}
         self._answered: list[int] = []  # Streams that have their status while the client is still sending.

@@ -18,7 +18,7 @@ from sybline.api.engines.nghttp2.compression import IDENTITY, request_too_large_
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES, Http2Session
 from sybline.api.engines.nghttp2.shared import PortState
-from sybline.api.engines.wire import GrpcWire
+from sybline.api.engines.nghttp2.wire import GrpcWire
 from sybline.util.port_slots import PortSlot
 
 PREFIX: Final = struct.Struct("!BI")  # Before each message: whether it is compressed, and its size.

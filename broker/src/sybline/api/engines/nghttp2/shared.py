@@ -1,17 +1,22 @@
 """State shared by the connections of one port: handlers, open calls, timers and scheduled socket flushes."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import grpc
 
-from sybline.api.engines.client_connection import Port
 from sybline.api.engines.interface import Listener
 from sybline.api.engines.nghttp2.compression import Decompressor
 from sybline.api.engines.nghttp2.headers import StatusError
 from sybline.api.engines.nghttp2.session import INITIAL_WINDOW_BYTES
 from sybline.api.engines.nghttp2.timers import CoarseTimers
+from sybline.util.port_slots import PortUsage
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
+from sybline.util.turn_budget import ConnectionWorkQueue
+
+if TYPE_CHECKING:
+    from sybline.api.engines.nghttp2.lifetime import ConnectionLifetime
 
 
 class MethodRoute(NamedTuple):
@@ -26,11 +31,15 @@ class _CallDetails(NamedTuple):
     invocation_metadata: tuple[()] = ()
 
 
-class PortState(Port):
+class PortState:
     """The state shared by all connections of one gRPC port."""
 
     def __init__(self, listener: Listener) -> None:
-        super().__init__(listener)
+        self.listener = listener
+        self.loop = asyncio.get_running_loop()
+        self.lane = ConnectionWorkQueue()
+        self.usage = PortUsage("gRPC connections", listener.connections_max)
+        self.connections: set[ConnectionLifetime] = set()
         self.warnings = RateLimitedWarnings()
         self.timers = CoarseTimers()
         self.decompressor = Decompressor(listener.request_bytes_max)

@@ -53,7 +53,6 @@ class GrpcWire(asyncio.Protocol):
         self._lane = lane
         self._tls: TlsStream | None = None
         self._busy_s = 0.0
-        self._has_slices = self._is_held = False  # Each is a reason not to read from the socket.
         self._linger: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -89,18 +88,7 @@ class GrpcWire(asyncio.Protocol):
         elif len(data) <= _SLICE_BYTES:
             self._process_received_bytes(data)
         elif not self._read_slices(data, 0):
-            self._has_slices = True
             self._transport.pause_reading()
-
-    def hold_reading(self, is_held: bool) -> None:
-        """Stop or resume reading from the socket. What has been read is still passed on."""
-        self._is_held = is_held
-        if self._transport.is_closing():
-            return
-        if is_held or self._has_slices:
-            self._transport.pause_reading()
-        else:
-            self._transport.resume_reading()
 
     def _read_slices(self, data: bytes, start: int) -> bool:
         """Process `data` in slices, and return whether all of it was handled.
@@ -118,9 +106,8 @@ class GrpcWire(asyncio.Protocol):
         return True
 
     def _continue_reading(self, data: bytes, start: int) -> None:
-        if self._read_slices(data, start):
-            self._has_slices = False
-            self.hold_reading(self._is_held)
+        if self._read_slices(data, start) and not self._transport.is_closing():
+            self._transport.resume_reading()
 
     def _process_received_bytes(self, data: bytes) -> None:
         if not self._is_open:
@@ -165,8 +152,6 @@ class GrpcWire(asyncio.Protocol):
         if not self._is_open:
             return
         self._is_open = False
-        if self._is_held:
-            self.hold_reading(False)
         self._linger = self._loop.call_later(_LINGER_S, self._abort_if_linger_expired, math.inf, 0.0)
         if self._tls is not None:
             self._tls.close()

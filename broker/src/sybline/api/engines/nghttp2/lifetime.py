@@ -1,4 +1,4 @@
-"""What a connection has with nghttp2 and with a relay: its socket, its timers, and its maximum age (ADR-0076)."""
+"""The lifetime of a connection: its handshake timeout, its maximum age, and its GOAWAY (ADR-0076)."""
 
 import asyncio
 import random
@@ -9,41 +9,30 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
-from sybline.api.engines.interface import GoawayBlocker, Listener
-from sybline.api.engines.wire import GrpcWire, WireEvents
-from sybline.util.port_slots import PortSlot, PortUsage
-from sybline.util.turn_budget import ConnectionWorkQueue
+from sybline.api.engines.interface import GoawayBlocker
+from sybline.api.engines.nghttp2.shared import PortState
+from sybline.api.engines.nghttp2.wire import GrpcWire, WireEvents
+from sybline.util.port_slots import PortSlot
 
 GOAWAY_S: Final = 20.0  # A client gets this long to show that it has seen a GOAWAY, as in gRPC's own servers.
 GOAWAY_PING: Final = b"goodbye!"  # The ack of this ping shows that.
 _AGE_JITTER: Final = 0.1  # gRPC's own, so that connections that opened together do not close together.
 
 
-class Port:
-    """The state that all connections of the client port share."""
+class ConnectionLifetime(WireEvents, ABC):
+    """The socket and the timers of a connection. `Connection` adds its HTTP/2 session."""
 
-    def __init__(self, listener: Listener) -> None:
-        self.listener = listener
-        self.loop = asyncio.get_running_loop()
-        self.lane = ConnectionWorkQueue()
-        self.usage = PortUsage("gRPC connections", listener.connections_max)
-        self.connections: set[ClientConnection] = set()
-
-
-class ClientConnection(WireEvents, ABC):
-    """One client connection. A subclass handles the bytes of its socket."""
-
-    def __init__(self, port: Port) -> None:
+    def __init__(self, shared: PortState) -> None:
         """Prepare a connection for its socket.
 
         Raises:
             OSError: new TLS material cannot be loaded.
         """
-        credentials = port.listener.credentials
-        self.wire = GrpcWire(self, None if credentials is None else credentials.context(), port.lane)
-        self.port_slot = PortSlot(port.usage, partial(self.go_away, GOAWAY_S))
-        self._port = port
-        self._loop = port.loop
+        credentials = shared.listener.credentials
+        self.wire = GrpcWire(self, None if credentials is None else credentials.context(), shared.lane)
+        self.port_slot = PortSlot(shared.usage, partial(self.go_away, GOAWAY_S))
+        self.shared = shared
+        self._loop = shared.loop
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._is_serving = False
         self._is_leaving = False  # The client has been asked to reconnect.
@@ -53,12 +42,12 @@ class ClientConnection(WireEvents, ABC):
 
     def on_open(self) -> None:
         self._is_serving = True
-        age_s = self._port.listener.connection_age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
+        age_s = self.shared.listener.connection_age_s * random.uniform(1 - _AGE_JITTER, 1 + _AGE_JITTER)
         self._set_timer("age", age_s, self._on_max_age)
 
     def on_lost(self) -> None:
         self._close()
-        self._port.connections.discard(self)
+        self.shared.connections.discard(self)
 
     def _close(self) -> None:
         """Close the socket. This is idempotent."""
@@ -79,7 +68,7 @@ class ClientConnection(WireEvents, ABC):
 
         In that case, extend the timeout by the member's queueing delay. `granted_s` is the extension so far.
         """
-        delay_s = self._port.lane.delay_s
+        delay_s = self.shared.lane.delay_s
         if delay_s > granted_s:
             self._set_timer("alive", delay_s - granted_s, partial(self._on_handshake_timeout, delay_s))
         else:
@@ -114,7 +103,7 @@ class ClientConnection(WireEvents, ABC):
         self._wind_down_calls()  # Some may have begun since the maximum age.
         self.go_away(GOAWAY_S)
         self.wire.extra_linger_s = limits.GRPC_SEND_TIMEOUT_S
-        self._set_timer("age", self._port.listener.connection_grace_s, self.wire.abort)
+        self._set_timer("age", self.shared.listener.connection_grace_s, self.wire.abort)
 
     # --- GOAWAY ---
     def go_away(self, within_s: float) -> None:
