@@ -16,7 +16,7 @@ from sybline.config.problems import ConfigError, format_unknown_key, quote_value
 from sybline.documents.document import DocumentError, KeyPath, redact_value_in_key
 from sybline.documents.yaml_reader import read_json_or_yaml
 from sybline.queue_options.setting_names import STORED_SETTINGS, stored_setting_name
-from sybline.util.text import explain_invisible_character, trim
+from sybline.util.text import trim
 
 CONFIG_VARIABLE: Final = "SYBLINE_CONFIG"
 _CLIENT_VARIABLE: Final = "SYBLINE_URL"  # Clients read this variable; it is not a member setting.
@@ -222,7 +222,7 @@ class _TreeReader:
             known = _NAMES if "." in key else (*SECTIONS, *_NAMES)
             shown = redact_value_in_key(key)[:_SHOWN_KEY_CHARACTERS_MAX]
             name = self._name_of(shown if shown.isprintable() and shown.isascii() else ascii(shown), path)
-            self._reading.problems.append(format_unknown_key(name, shown, known) + explain_invisible_character(key))
+            self._reading.problems.append(format_unknown_key(name, shown, known))
             return
         name, text = self._name_of(written, path), _as_text(value)
         if key in given:
@@ -250,5 +250,4 @@ class _TreeReader:
         if isinstance(group, Mapping):
             yield from ((str(key), value) for key, value in group.items())
         else:
-            hint = explain_invisible_character(group) if isinstance(group, str) else ""
-            self._reading.problems.append(f"{name}: a group of {kind} is expected{hint}")
+            self._reading.problems.append(f"{name}: a group of {kind} is expected")

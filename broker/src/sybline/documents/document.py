@@ -1,11 +1,9 @@
 """Shared parts of the JSON and YAML readers: the parsed document, their error, and their limits."""
 
 import re
-from codecs import BOM_UTF8
+import unicodedata
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
-
-from sybline.util.text import explain_not_utf8
 
 DEPTH_MAX: Final = 64  # levels of nesting
 VALUES_MAX: Final = 100_000  # by default. A parsed value takes up to 200 bytes, however short its text is
@@ -41,22 +39,24 @@ class DocumentError(ValueError):
         return f"{source}: {self}" if self.line is None else f"{source} {self}"
 
 
-class DocumentSyntaxError(DocumentError):
-    """The text does not follow the grammar of its format."""
-
-
 def decode_text(raw: bytes) -> str:
     """Return UTF-8 text without its byte order mark.
 
     Raises:
         DocumentError: it has another encoding.
     """
-    raw = raw.removeprefix(BOM_UTF8)
     try:
-        return raw.decode()
+        return raw.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        line = raw.count(b"\n", 0, error.start) + 1 if error.start else None
-    raise DocumentError(explain_not_utf8(raw), line)  # outside of `except`: that error holds the whole text
+        line = error.object.count(b"\n", 0, error.start) + 1
+    # This is outside of `except`, because that error holds the whole text.
+    raise DocumentError("not UTF-8; save it as UTF-8, not as UTF-16 or Latin-1", line)
+
+
+def describe_space(character: str, language: str) -> str:
+    """Name a Unicode space that stands for a plain one, as in text that was copied from a web page."""
+    name = unicodedata.name(character, "control character").lower()
+    return f"there is a {name} where {language} allows only a plain space"
 
 
 def quote_key(key: str) -> str:

@@ -18,12 +18,11 @@ from sybline.documents.document import (
     VALUES_MAX,
     Document,
     DocumentError,
-    DocumentSyntaxError,
     KeyPath,
     decode_text,
+    describe_space,
     quote_key,
 )
-from sybline.util.text import explain_invisible_character
 
 _NUMBER_CHARACTERS_MAX: Final = 400  # the largest float has 309 digits
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
@@ -146,12 +145,13 @@ _DECODER: Final = _build_decoder(_build_dict)
 # --- positions ---
 def _explain_syntax(error: json.JSONDecodeError) -> DocumentError:
     if not error.doc.strip():
-        return DocumentSyntaxError("not valid JSON: the text is empty")
-    space = explain_invisible_character(error.doc[error.pos : error.pos + 1].strip("\t"), language="JSON").removeprefix(
-        "; "
-    )
-    problem = space or error.msg.removesuffix(" at").removesuffix(" starting")
-    return DocumentSyntaxError(f"not valid JSON: {problem[0].lower()}{problem[1:]}", error.lineno, error.colno)
+        return DocumentError("not valid JSON: the text is empty")
+    found = error.doc[error.pos : error.pos + 1]
+    if found.isspace() and not found.isascii():
+        problem = describe_space(found, "JSON")
+    else:
+        problem = error.msg.removesuffix(" at").removesuffix(" starting")
+    return DocumentError(f"not valid JSON: {problem[0].lower()}{problem[1:]}", error.lineno, error.colno)
 
 
 def _error_at(raw: bytes, offset: int, reason: str) -> DocumentError:

@@ -43,6 +43,7 @@ def parse_duration_ms(
     """
     if is_age:
         return _parse(_CAPITAL_M.sub("months", text), default_unit, _AGE_SPELLINGS_MS)
+    # Stored Kubernetes resources have `M` for minutes, because their schema allows it.
     if (milliseconds := _parse(text, default_unit, _SPELLINGS_MS)) and _CAPITAL_M.search(text):
         (warn or warnings.warn)(
             f"{text.strip():.40} is read as {write_duration(milliseconds)}, because M means minutes here, and "

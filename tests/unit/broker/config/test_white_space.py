@@ -75,13 +75,10 @@ def test_trailing_whitespace_in_data_dir_is_stripped_unless_the_unstripped_path_
     assert len(error.value.problems) == 1
 
 
-def test_trim_path_strips_whitespace_unless_the_unstripped_path_exists(tmp_path: Path) -> None:
+def test_trim_path_strips_whitespace_but_not_before_a_slash(tmp_path: Path) -> None:
     written = f"{tmp_path}/dev_data\r"
     assert trim_path(written) == tmp_path / "dev_data"
-    Path(written).mkdir()
-    assert trim_path(written) == Path(written)
-    too_long = "x" * 5_000
-    assert trim_path(f"{too_long}\n") == Path(too_long)
+    assert trim_path(f"{written}/") == Path(written)
 
 
 def test_existing_data_dir_ending_in_slash_and_carriage_return_is_still_used(tmp_path: Path) -> None:

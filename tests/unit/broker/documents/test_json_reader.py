@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from sybline.documents.document import DEPTH_MAX, DocumentError
 from sybline.documents.json_reader import parse_json, read_json
 
+NOT_UTF8 = "not UTF-8; save it as UTF-8, not as UTF-16 or Latin-1"
 TEXTS = st.text(st.sampled_from('\\"u,:[]{} d8\t\u2028🔥'), max_size=8)
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | TEXTS,
@@ -50,8 +51,12 @@ def test_json_value_count_limit_is_exact(value: Any, indent: Any, escaped: bool,
         (b"{}\n{}", "line 2, column 1: not valid JSON: extra data"),
         (b'{"a": "b', "line 1, column 7: not valid JSON: unterminated string"),
         (b" \n", "not valid JSON: the text is empty"),
-        (b'{\n"\xe9": 1}', "line 2: not UTF-8"),
-        ("{}".encode("utf-16"), "not UTF-8, but UTF-16: save it as UTF-8"),
+        (b'{\n"\xe9": 1}', f"line 2: {NOT_UTF8}"),
+        ("{}".encode("utf-16"), f"line 1: {NOT_UTF8}"),
+        (
+            '{"a":\u00a01}'.encode(),
+            "line 1, column 6: not valid JSON: there is a no-break space where JSON allows only a plain space",
+        ),
         (b"[" * 200_000, "nested too deeply: more than 64 levels"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
