@@ -7,12 +7,12 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from sybline import limits
-from sybline.util.text import quote_for_log
 from sybline.state_machine.accounts.expressions import EVERYTHING, escape_name
 from sybline.state_machine.accounts.scopes import NO_KEY, VHOST_VARIABLE, fill_in_vhost, worst_case_regexes
 from sybline.state_machine.commands import Expressions, Scope
 from sybline.state_machine.patterns.matcher import compile_pattern
 from sybline.state_machine.vhosts.names import TOKEN_ACCOUNT_PREFIX
+from sybline.util.text import quote_for_log
 
 _SPECIAL: Final = re.compile(r"(\*+|\{[^{}*]+\})")
 _SHOWN_VALUES_MAX: Final = 30

@@ -8,11 +8,11 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from sybline.auth.claims import LoginRejectedError, check_identity_name
-from sybline.util.text import quote_for_log
 from sybline.conventions.identities import CERTIFICATES
 from sybline.state_machine.commands import ClientIdentity, VerifiedLogin
 from sybline.tls.files import Pem
 from sybline.tls.signing import read_subject_alt_names
+from sybline.util.text import quote_for_log
 
 _OPENSSL_NAMES: Final = {x509.NameOID.EMAIL_ADDRESS: "emailAddress", x509.NameOID.SERIAL_NUMBER: "serialNumber"}
 _ALTERNATIVE_NAMES: Final[dict[str, Any]] = {

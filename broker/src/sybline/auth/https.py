@@ -3,22 +3,21 @@
 import asyncio
 import json
 import re
-import threading
-import urllib.request
 from collections.abc import Iterable, Mapping, Sequence
-from concurrent.futures import Future
-from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode
+from urllib.parse import urlsplit
+from urllib.request import getproxies, proxy_bypass
+
+import aiohttp
 
 from sybline import limits
 from sybline.tls.outgoing import outgoing_context
+from sybline.util.text import quote_for_log
 
 REQUEST_S: Final = 5.0
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _RESPONSE_BYTES_MAX: Final = limits.MIB
-_SHOWN_CHARACTERS_MAX: Final = 200
 _DESCRIPTION_CHARACTERS_MAX: Final = 600
 _SECRET_FIELDS: Final = ("code", "code_verifier", "refresh_token")
 _JWT_START: Final = re.compile(r"eyJ[\w.-]+")
@@ -26,11 +25,6 @@ _JWT_START: Final = re.compile(r"eyJ[\w.-]+")
 
 class ProviderError(Exception):
     """A provider cannot be reached, or its response cannot be used. The message never contains a token."""
-
-
-def quote_for_log(value: object) -> str:
-    """Return a value that a client or a provider has sent, shortened and escaped for a log."""
-    return ascii(value)[:_SHOWN_CHARACTERS_MAX]
 
 
 def describe_error(response: Mapping[str, Any], secrets: Iterable[str] = ()) -> str:
@@ -51,6 +45,15 @@ def parse_json_object(raw: bytes, source: object) -> dict[str, Any]:
     if not isinstance(found, dict):
         raise ProviderError(f"{source}: not a JSON object")
     return found
+
+
+def _find_proxy(url: str) -> str | None:
+    """Return the proxy of the variables `https_proxy` and `no_proxy`, which may lack a scheme.
+
+    aiohttp's `trust_env` would ignore such a proxy, and send the passwords of `~/.netrc`.
+    """
+    proxy = None if proxy_bypass(urlsplit(url).netloc) else getproxies().get("https")
+    return proxy and "http://" + proxy.split("://", 1)[-1]
 
 
 class HttpsClient:
@@ -77,32 +80,31 @@ class HttpsClient:
         """Return the JSON object from a GET, or from a POST of `form`."""
         if not isinstance(url, str) or not url.startswith("https://"):
             raise ProviderError(f"{quote_for_log(url)} is not an https URL")
-        outcome: Future[bytes] = Future()
-        outcome.set_running_or_notify_cancel()
-
-        def run() -> None:
-            try:
-                outcome.set_result(self._send(url, authorization, form))
-            except (OSError, HTTPException, ValueError, ProviderError) as error:
-                outcome.set_exception(ProviderError(f"{url}: {error}"))
-
-        # A thread of a pool would delay the exit of the process while a provider or a name server hangs.
-        threading.Thread(target=run, name="identity provider", daemon=True).start()
         try:
-            return parse_json_object(await asyncio.wait_for(asyncio.wrap_future(outcome), REQUEST_S), url)
+            async with asyncio.timeout(REQUEST_S):
+                body = await self._send(url, authorization, form)
         except TimeoutError as error:
             raise ProviderError(f"{url}: no response within {REQUEST_S:g} s") from error
+        except aiohttp.ClientHttpProxyError as error:  # Its text has the proxy's URL.
+            raise ProviderError(f"{url}: HTTP status {error.status} from the proxy") from None
+        except aiohttp.InvalidURL:  # Its text may have the proxy's password.
+            raise ProviderError(f"{url}: this URL or that of the proxy is invalid") from None
+        except (aiohttp.ClientError, OSError, ValueError, ProviderError) as error:
+            raise ProviderError(f"{url}: {error}") from error
+        return parse_json_object(body, url)
 
-    def _send(self, url: str, authorization: str, form: Mapping[str, str] | None) -> bytes:
-        opener = urllib.request.OpenerDirector()  # It knows neither redirects nor other schemes.
-        opener.add_handler(urllib.request.ProxyHandler(None if self._uses_proxy else {}))
-        opener.add_handler(urllib.request.HTTPSHandler(context=outgoing_context(ca_file=self._ca_file)))
-        # There is no `Accept`, because Kubernetes rejects `application/json` for its keys.
-        opener.addheaders = [("User-Agent", "Sybline"), *([("Authorization", authorization)] if authorization else [])]
-        with opener.open(url, None if form is None else urlencode(form).encode(), REQUEST_S) as response:
-            body: bytes = response.read(_RESPONSE_BYTES_MAX + 1)
-        if len(body) > _RESPONSE_BYTES_MAX:
-            raise ProviderError(f"the response exceeds {_RESPONSE_BYTES_MAX} bytes")
+    async def _send(self, url: str, authorization: str, form: Mapping[str, str] | None) -> bytes:
+        # No `Accept` names JSON, because Kubernetes rejects `application/json` for its keys.
+        headers = {"User-Agent": "Sybline", **({"Authorization": authorization} if authorization else {})}
+        tls = await asyncio.to_thread(outgoing_context, ca_file=self._ca_file)
+        method, proxy = "GET" if form is None else "POST", _find_proxy(url) if self._uses_proxy else None
+        async with aiohttp.request(
+            method, url, data=form, headers=headers, ssl=tls, proxy=proxy, allow_redirects=False
+        ) as response:
+            body = b""
+            async for chunk in response.content.iter_any():
+                if len(body := body + chunk) > _RESPONSE_BYTES_MAX:
+                    raise ProviderError(f"the response exceeds {_RESPONSE_BYTES_MAX} bytes")
         if response.status != 200:
             status = f"HTTP status {response.status}"
             if form is None:

@@ -20,12 +20,12 @@ from sybline.auth.claims import (
     LoginRejectedError,
     check_identity_name,
 )
-from sybline.auth.https import quote_for_log
 from sybline.auth.signing_keys import ALGORITHMS, KeyCache, SigningKey
 from sybline.auth.tokens import hash_token
 from sybline.clock import Clock
 from sybline.conventions.identities import KUBERNETES, SERVICE_ACCOUNT_PREFIX
 from sybline.state_machine.commands import ClientIdentity
+from sybline.util.text import quote_for_log
 from sybline.util.turn_budget import UNDER_WAY
 
 _SKEW_MS: Final = 10_000  # An issuer's clock may be ahead by this much. An expiry gets no such grace.

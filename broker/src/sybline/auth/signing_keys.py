@@ -10,9 +10,10 @@ import jwt
 import structlog
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from sybline.auth.https import DISCOVERY_PATH, HttpsClient, ProviderError, parse_json_object, quote_for_log
+from sybline.auth.https import DISCOVERY_PATH, HttpsClient, ProviderError, parse_json_object
 from sybline.clock import Clock
 from sybline.tls.files import TlsFileError, read_file
+from sybline.util.text import quote_for_log
 
 log = structlog.get_logger(__name__)
 
