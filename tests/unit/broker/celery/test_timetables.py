@@ -34,6 +34,22 @@ def test_year_agrees_with_an_independent_library(zone):
             assert times.latest(expected[0], following - 1) == one, text
 
 
+@pytest.mark.parametrize(
+    ("zone", "fields", "start", "due"),
+    [
+        ("Africa/Cairo", ("*/20", 0, "*", 30), "2027-04-28T00:00+02:00", "2027-05-30T00:00+03:00"),
+        ("Australia/Lord_Howe", (0, "*/6"), "2027-04-04T00:20+11:00", "2027-04-04T06:00+10:30"),
+        ("Pacific/Chatham", ("*/15", 3), "2027-04-04T02:45+12:45", "2027-04-04T03:00+12:45"),
+        ("UTC", (0, 0, "fri", 13), "2027-01-01T00:00Z", "2027-08-13T00:00Z"),
+    ],
+    ids=["skipped midnight", "change by half an hour", "change off the full hour", "both kinds of day"],
+)
+def test_due_time_that_cronsim_computes_differently(zone, fields, start, due):
+    times = timetable_of(crontab(*fields, app=Celery(set_as_current=False, timezone=zone)))
+    start_ms, due_ms = (int(datetime.fromisoformat(each).timestamp()) * 1000 for each in (start, due))
+    assert times.after(start_ms) == due_ms
+
+
 def test_latest_time_may_be_the_first_or_the_present_one():
     assert [Interval(7).latest(7, each) for each in (7, 13, 14, 1_000_004)] == [7, 7, 14, 999_999]
 

@@ -69,6 +69,9 @@ class Cron(Timetable):
 
     A fixed time runs once if the clock repeats it, and right after the change if the clock skips it. An entry whose
     minute or hour begins with `*` follows the clock instead.
+
+    cronsim cannot replace this. Where the clock changes at midnight or off the full hour, it adds or omits due times,
+    and may never return.
     """
 
     fields: Any
