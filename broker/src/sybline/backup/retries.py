@@ -1,4 +1,7 @@
-"""Retries the requests to a store for a period, so that a short outage only delays a command."""
+"""Retries the requests to a store for a period, so that a short outage only delays a command.
+
+botocore's own retries have no deadline and cannot be stopped. They cover neither a response's body nor a directory.
+"""
 
 import random
 import threading
@@ -7,8 +10,9 @@ from collections.abc import Callable
 from typing import Final
 
 from sybline.backup.store import ObjectInfo, ObjectStore, StoreUnavailable
+from sybline.client.retries import backoff_s
 
-_FIRST_DELAY_S: Final = 0.1  # It doubles with each attempt.
+_FIRST_DELAY_S: Final = 0.1
 _DELAY_S_MAX: Final = 4.0
 
 
@@ -43,7 +47,7 @@ class RetryingStore(ObjectStore):
         return self._store.lists_only_folders()
 
     def _retry[T](self, kind: str, request: Callable[[], T]) -> T:
-        ends_s, delay_s = None, _FIRST_DELAY_S
+        ends_s, pauses = None, 0
         while True:
             try:
                 result = request()
@@ -53,11 +57,12 @@ class RetryingStore(ObjectStore):
                         raise
                     ends_s = time.monotonic() + self._period_s
                     self._notify(f"{error}; retrying for up to {self._period_s:g} s")
-                left_s, jitter = ends_s - time.monotonic(), random.uniform(0.5, 1)
-                if left_s <= 0 or self._stopped.wait(min(left_s, delay_s * jitter)):
+                left_s = ends_s - time.monotonic()
+                delay_s = backoff_s(pauses, (_FIRST_DELAY_S, _DELAY_S_MAX)) * random.uniform(0.5, 1)
+                if left_s <= 0 or self._stopped.wait(min(left_s, delay_s)):
                     self._failing.add(kind)
                     raise
-                delay_s = min(2 * delay_s, _DELAY_S_MAX)
+                pauses += 1
             else:
                 self._failing.discard(kind)
                 return result
