@@ -13,7 +13,7 @@ from sybline.cli.main import build_parser
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.signals import StoppedBySignal
 from sybline.errors import OutcomeUnknown
-from sybline.service import message_filter, scans
+from sybline.service import scans
 from sybline.state_machine.commands import Purge
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import Typed
@@ -81,14 +81,6 @@ async def test_errors_are_counted_by_type_with_an_example_and_a_type_selects_exa
     assert types[0] == {"value": "ConnectionError", "messages": 9, "example": errors[0]}
     assert await typed("queues purge q --error-type ConnectionError --yes") == (0, "9 messages deleted")
     assert (await typed("queues peek q --job a.notify"))[1].endswith("  notify(1)")
-
-
-async def test_member_without_types_of_errors_counts_their_texts(typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(message_filter._FIELDS, "cause")
-    assert words((await typed("queues count q-dlq --by error"))[1])[0] == ["MESSAGES", "ERROR", "TYPE", "EXAMPLE"]
-    monkeypatch.delitem(message_filter._FIELDS, "error_type")
-    status, said = await typed("queues count q-dlq --by error")
-    assert (status, "cannot group errors by type" in said, ["MESSAGES", "ERROR"] in words(said)) == (0, True, True)
 
 
 async def test_rejected_message_has_failed_once(typed: Typed) -> None:

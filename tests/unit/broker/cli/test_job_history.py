@@ -367,7 +367,7 @@ async def test_worker_sets_keeps_and_ends_the_history():
     async with serving_amqp() as amqp:
         channel = await confirming(amqp, "q")
         for history, expected_ms in (("1m", 60_000), (None, 60_000), (timedelta(seconds=5), 5_000), (0, 0)):
-            arguments = job_defaults_arguments("q", read_history_ms(history))
+            arguments = job_defaults_arguments(read_history_ms(history))
             await channel.call("queue.declare", queue="q", passive=True, arguments=arguments)
             queue = amqp.api.log.machine.queue("q")
             assert (queue.has_job_defaults, queue.options.job_history_ms) == (True, expected_ms)

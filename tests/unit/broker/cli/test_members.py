@@ -136,7 +136,7 @@ async def test_status_and_may_stop_commands_work_without_a_leader(
     assert await run("status") == 0
     assert "1 (m1), voter, leader" in capsys.readouterr().out
     assert await run("may-stop", "2", "--output", "json") == 1
-    assert json.loads(capsys.readouterr().out)["reason"] == "STOP_REASON_VIEW_UNCONFIRMED"
+    assert json.loads(capsys.readouterr().out)["reason"] == "view_unconfirmed"
 
 
 @pytest.mark.parametrize("refusal", [Behind("x"), Overloaded("pending proposals"), NotProposed("x"), DiskFull(2)])
@@ -188,7 +188,7 @@ async def test_may_stop_command_prints_its_verdict_and_sets_the_exit_status(
     assert hint.split() == ["sybline", "members", "transfer-leadership", "2"]
     api.log.heard_ages_s = {3: math.inf}
     assert await run("may-stop", "2", "--output", "json") == 1
-    assert json.loads(capsys.readouterr().out)["reason"] == "STOP_REASON_TOO_FEW_HEALTHY"
+    assert json.loads(capsys.readouterr().out)["reason"] == "too_few_healthy"
 
 
 # --- adding ---

@@ -6,7 +6,9 @@ import os
 import signal
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec import structs
@@ -315,14 +317,18 @@ async def test_consume_accepts_a_message_above_the_default_size_limit(
     assert capfdbinary.readouterr().out == large + b"\n"
 
 
+def after_login(disturb: Callable[[], None]) -> AbstractContextManager[Mock]:
+    """Begin a fault with the last step of the login, so that the publish is the first call to meet it."""
+    return patch("sybline.client.connections.connection.check_floor", side_effect=lambda _: disturb())
+
+
 async def publish_during_fault(api: Api, disturb: Callable[[], None], mend: Callable[[], bool]) -> None:
-    """Publish during a fault. Use an existing token, because the fault would also fail a login."""
     async with api.client() as client:
         access = Access((api.address,), ADMIN, "", dict(client.metadata)["syb-token"])
-        disturb()
         command = build_parser().parse_args(["publish", "--timeout", "60", "orders", "amid"])
-        publishing = asyncio.create_task(publish(command, access))
-        await wait_for(mend, what="the disturbance was met")
+        with after_login(disturb) as login:
+            publishing = asyncio.create_task(publish(command, access))
+            await wait_for(lambda: login.called and mend(), what="the disturbance was met")
         assert await publishing == 0
 
 
@@ -383,9 +389,9 @@ async def test_publish_with_unknown_outcome_is_not_retried_after_the_deduplicati
     async with api.client() as client:
         access = Access((api.address,), ADMIN, "", dict(client.metadata)["syb-token"])
         before = len(api.log.proposed)
-        api.log.error = OutcomeUnknown("the leader changed")
+        fault = after_login(lambda: setattr(api.log, "error", OutcomeUnknown("the leader changed")))
         command = build_parser().parse_args(["publish", "--timeout", "3600", "orders", "amid"])
-        with pytest.raises(CommandFailed, match="the outcome is unknown"):
+        with fault, pytest.raises(CommandFailed, match="the outcome is unknown"):
             await asyncio.wait_for(publish(command, access), HANG_S)
     assert len(api.log.proposed) == before + 1
 

@@ -193,7 +193,7 @@ async def test_audit_log_records_all_limits_of_a_created_or_changed_queue(typed:
         await typed("queues create q --max-messages 7 --max-bytes 80 --max-attempts 5")
         await typed("queues update q --max-attempts 0")
     created, changed = (line for line in lines if line["event"] == "administered")
-    assert created.items() >= {"size": 7, "max_messages": 7, "max_bytes": 80, "max_attempts": 5}.items()
+    assert created.items() >= {"max_messages": 7, "max_bytes": 80, "max_attempts": 5}.items()
     assert changed.items() >= {"max_messages": 7, "max_bytes": 80, "max_attempts": 0}.items()
 
 

@@ -61,4 +61,4 @@ def test_pause_is_reported_as_a_problem_only_after_an_hour(minutes: int, kinds: 
     queue = pb.Queue(
         routing_keys=["q"], counts={"ready": 5_000}, flow={"held_by": "paused", "paused_ms": minutes * 60_000}
     )
-    assert [each.kind for each in find_queue_problems(queue, Trend(0, 100, 0, has_rejected=False))] == kinds
+    assert [each.kind for each in find_queue_problems(queue, Trend(0, 100, 0))] == kinds

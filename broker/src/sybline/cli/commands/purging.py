@@ -118,8 +118,7 @@ async def _purge_matching(
         print_diagnostics(
             [f"{text}; to delete them, add --count {done.kept_encoded} or leave out --yes"], kind="warning: "
         )
-    why = _why_kept(arguments)
-    kept = f"\n{format_count(done.kept, 'matching message')} kept: {why}" if done.kept else ""
+    kept = f"\n{format_count(done.kept, 'matching message')} kept: {_why_kept(arguments)}" if done.kept else ""
     shown = {"purged": done.purged, "kept": done.kept}
     return CommandResult(shown, describe_purged(client, done.purged) + kept, status=int(bool(kept)))
 

@@ -19,7 +19,6 @@ from sybline.client.connections.status import Status
 from sybline.client.connections.vhosts import vhost_metadata
 from sybline.client.errors import (
     BrokerError,
-    TokenExpiredError,
     UnavailableError,
     from_rpc,
     is_outcome_unknown,
@@ -354,7 +353,7 @@ class Connection(LoopBound):
         channel = self.members.get().channel
         try:
             await step()
-        except TokenExpiredError:
+        except BrokerError:  # For example, the token has expired or the members are too old.
             self.is_login_rejected = True
             raise
         except grpc.aio.AioRpcError as error:
