@@ -69,7 +69,7 @@ async def run_members(server: str, *arguments: str, deadline_s: float = COMMAND_
 
 async def members(server: str, *arguments: str, deadline_s: float = COMMAND_S) -> Any:
     """Run a command that must succeed and return its JSON."""
-    ended = await run_members(server, *arguments, "--json", deadline_s=deadline_s)
+    ended = await run_members(server, *arguments, "--output", "json", deadline_s=deadline_s)
     if ended.status != 0:
         raise MembersFailed(f"members {' '.join(arguments)}: status {ended.status}: {ended.err}")
     return ended.json

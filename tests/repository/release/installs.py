@@ -130,7 +130,7 @@ def test_bare_install_has_the_client_and_its_commands(tmp_path, wheel, url, vers
     assert "typed" in install.run("sybline", "queues", "peek", queue)
     assert install.run("sybline", "consume", queue) == "typed\n"
     assert queue in install.run("sybline", "queues", "show", queue, "--output=json")
-    assert ": false" in install.run("sybline", "members", "list", "--json"), "default values are printed too"
+    assert ": false" in install.run("sybline", "members", "list", "--output", "json"), "default values are printed too"
 
 
 @pytest.mark.parametrize(("versions", "scheme"), [("locked", "sybline"), ("lowest", "sybline"), ("lowest", "amqp")])
