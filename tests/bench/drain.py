@@ -19,7 +19,7 @@ from tests.support.waiting import wait_for
 
 WORKERS, SLOTS, SHORT_S, LONG_S, STEP_S = 3, 4, 0.1, 30, 0.5
 LONG_EVERY = 16  # They fill a third of the slots. With a multiple of WORKERS, one worker would get them all.
-CELERY = KINDS["celery-amqp-prefork-tutorial"]
+CELERY = KINDS["celery-prefork-tutorial"]
 SHARED = SimpleNamespace(kind=replace(CELERY, own_queue="shared"))
 
 

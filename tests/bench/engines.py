@@ -72,7 +72,6 @@ async def engines(own: OwnCluster) -> None:
             for each in ENGINES
         ]
         await asyncio.gather(*(each.start_and_wait(START_S_MAX) for each in clusters))
-        assert "grpc_relay_disabled" not in clusters[1][1].log_text(), "raise the hard limit of open files"
         for name, (load, messages) in LOADS.items():
             count = round(messages * own.scale)
             pairs = [[await measure_us(each, load, count) for each in clusters] for _ in range(1 + ROUNDS)][1:]

@@ -4,7 +4,6 @@ import grpc
 import pytest
 
 from sybline import Broker, BrokerError, PublishError, UnavailableError, limits
-from sybline.client.errors import make_rpc_error
 from tests.support.examples import receive, take
 from tests.support.python_client import connect
 from tests.support.tenants import confirming, drain, publish
@@ -81,7 +80,8 @@ async def test_lost_response_is_not_taken_for_a_key_that_was_free(broker: Broker
     async def lose_response(*values, **options):
         monkeypatch.setattr(broker._connection, "ask", ask)
         await ask(*values, **options)
-        raise make_rpc_error(grpc.StatusCode.UNAVAILABLE, "", "Socket closed")
+        nothing = grpc.aio.Metadata()
+        raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, nothing, nothing, details="Socket closed")
 
     monkeypatch.setattr(broker._connection, "ask", lose_response)
     with pytest.raises(UnavailableError, match="the outcome is unknown") as raised:

@@ -48,7 +48,7 @@ async def test_group_can_be_paused_before_it_has_messages_and_its_requeued_ones_
         assert (running.group, info.blocked, info.leased, info.held_by) == ("late", 2, 0, "group_paused")
         await broker.update_group("q", "late", paused=False)
         assert ((again := await receive(consumer)).group, again.deliveries) == ("late", 2)
-    assert list(await broker.group_overrides("q")) == list(await broker.group_exceptions("q")) == ["early"]
+    assert list(await broker.group_overrides("q")) == ["early"]
 
 
 async def test_group_is_named_by_a_text_or_an_integer(broker: Broker) -> None:

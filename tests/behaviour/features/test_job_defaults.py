@@ -6,7 +6,6 @@ from sybline.console.troubles import find_queue_problems
 from sybline.jobs.support import explain_missing_defaults
 from sybline.state_machine import commands as c
 from sybline.v1 import queues_pb2 as pb
-from tests.support.amqp import serving_amqp
 from tests.support.cluster import ADMIN
 from tests.support.definitions import apply, log_in
 from tests.support.python_client import connect
@@ -138,16 +137,6 @@ async def test_duplicate_is_returned_only_on_request_and_a_retry_is_none(amqp) -
     assert await drain(channel, "q") == [b"first", b"retry"]
 
 
-async def test_error_text_is_rejected_before_the_cluster_can_store_it() -> None:
-    async with serving_amqp(version=6) as amqp:
-        await publish(channel := await confirming(amqp, "q"), "q")
-        await channel.call("basic.get", queue="q")
-        reply = await channel.ask(
-            "queue.declare", queue="amq.sybline.error", arguments={"delivery-tag": 1, "error": "E"}
-        )
-        assert "upgraded" in reply["reply_text"]
-
-
 async def test_only_a_redriven_job_is_marked_as_such(amqp) -> None:
     channel = await amqp.channel()
     await channel.call("queue.declare", queue="q", durable=True)
@@ -159,9 +148,9 @@ async def test_only_a_redriven_job_is_marked_as_such(amqp) -> None:
     assert (await fail(channel))["x-sybline-redriven"] is True
 
 
-@pytest.mark.parametrize(("version", "rule", "stored"), [(9, {}, 1), (8, {}, 0), (9, {"unique_for": 600}, 0)])
-async def test_worker_frees_only_the_key_of_an_unacked_job(version: int, rule: dict, stored: int) -> None:
-    async with serving_amqp(version=version) as amqp, connect(amqp.api) as broker:
+@pytest.mark.parametrize(("rule", "stored"), [({}, 1), ({"unique_for": 600}, 0)])
+async def test_worker_frees_only_the_key_of_an_unacked_job(amqp, rule: dict, stored: int) -> None:
+    async with connect(amqp.api) as broker:
         channel, other = await amqp.channel(), await amqp.channel()
         await channel.call("queue.declare", queue="q", durable=True)
         await broker.publish("q", b"job", unique_key="k", unique_until="ack", **rule)

@@ -66,7 +66,7 @@ async def test_policy_overrides_limits_but_an_operator_policy_only_caps_them(amq
     assert await effective(amqp, *limits) == [50, 2, 3]
 
 
-async def test_file_and_worker_of_an_earlier_release_keep_the_limits(amqp) -> None:
+async def test_file_and_request_that_name_no_limits_keep_them(amqp) -> None:
     await deploy(amqp, max_unacked=3)
     await apply(
         log_in(amqp.api, ADMIN), "queues: {q: {type: quorum, arguments: {x-queue-type: quorum}, max_messages: 7}}"
@@ -78,15 +78,11 @@ async def test_file_and_worker_of_an_earlier_release_keep_the_limits(amqp) -> No
     assert await effective(amqp, "max_unacked") == [0]
 
 
-async def test_older_cluster_rejects_limits_but_not_their_absence() -> None:
-    async with serving_amqp(version=9) as amqp:
-        assert "need Sybline 0.10.0" in (await deploy(amqp, max_unacked=1))["reply_text"]
-        assert (await deploy(amqp, reconnects=True)).name == "queue.declareok"
-
-
 @pytest.mark.slow
-async def test_dramatiq_does_not_consume_a_queue_whose_limits_it_cannot_apply(caplog) -> None:
-    async with serving_amqp(version=9) as amqp:
+async def test_dramatiq_does_not_consume_a_queue_whose_limits_it_cannot_apply(caplog, monkeypatch) -> None:
+    rejected = {"x-sybline-job-defaults": True, "x-sybline-job-limits": {"unknown_to_the_member": 1}}
+    monkeypatch.setattr("sybline.dramatiq.broker.job_defaults_arguments", lambda *_: rejected)
+    async with serving_amqp() as amqp:
         broker = SyblineBroker(url=url_of(amqp), queues={"default": {"max_unacked": 1}, "mial": {}})
         broker.declare_queue("default")
         worker = dramatiq.Worker(broker, worker_timeout=50, worker_threads=1)

@@ -1,13 +1,10 @@
-"""The slots that a worker's queues share (T-14), over plain AMQP and in the Python client."""
-
-import asyncio
+"""The slots that a worker's queues share (T-14), over plain AMQP and gRPC."""
 
 import pytest
 
-from sybline.client.consuming import slots as client_slots
-from sybline.client.consuming.slots import SharedSlots
-from sybline.client.errors import BrokerError
-from tests.support.python_client import connect, renew
+from sybline.v1.streams_pb2 import ConsumeRequest, Slots
+from tests.support.python_client import connect
+from tests.support.streams import receive, stream
 from tests.support.tenants import confirming, publish, put_policy
 
 SLOTS = "amq.sybline.slots"
@@ -85,52 +82,33 @@ async def test_invalid_slots_close_the_channel(amqp, arguments) -> None:
     assert reply["reply_code"] == 406
 
 
-async def share_one_slot(broker, order: str):
-    """Return the slots, and a consumer for each of the queues a and b, which have two messages each."""
-    slots, consumers = SharedSlots(), []
-    for queue in "ab":
-        await broker.create_queue(queue)
-        for _ in range(2):
-            await broker.publish(queue, queue.encode())
-        consumers.append(broker.consume(queue, prefetch=2))
-        consumers[-1].subscription.share_slots(slots)
-    slots.change(1, list(order))
-    return slots, *consumers
+def shared(revision: int, count: int, order: str = "ba", *, withheld: bool = False) -> Slots:
+    return Slots(name="worker", revision=revision, count=count, order=list(order), withheld=withheld)
 
 
-async def test_grpc_consumers_wait_for_each_other_and_keep_their_slot_when_they_resume(amqp) -> None:
-    async with connect(amqp.api) as broker:
-        _, a, b = await share_one_slot(broker, "ba")
-        assert await a.receive(0.1) is None
-        running = await b.receive()
-        await renew(amqp.api, b)
-        assert await a.receive(0.1) is None
-        b.set_prefetch(0)  # It has credit left.
-        await running.ack()
-        assert (await a.receive()).body == b"a"
+async def test_grpc_consumers_share_a_slot_in_the_order_of_their_queues_unless_one_is_withheld(amqp) -> None:
+    async with (
+        connect(amqp.api) as broker,
+        amqp.api.client() as client,
+        stream(client, "Consume") as a,
+        stream(client, "Consume") as b,
+    ):
+        for queue, call in (("a", a), ("b", b)):
+            await broker.create_queue(queue)
+            await broker.publish_many(queue, [queue.encode()] * 2)
+            await call.write(ConsumeRequest(queue=queue, credit=2, slots=shared(1, 0), keepalive=True))
+            await call.read()
+        await a.write(ConsumeRequest(slots=shared(2, 1)))
+        ids, bodies = await receive(b, 1)
+        assert (bodies, (await broker.queue_info("a")).leased) == ([b"b"], 0)
+        await b.write(ConsumeRequest(slots=shared(3, 1, withheld=True)))
+        await b.write(ConsumeRequest(done={"ids": ids, "counts": [1]}))
+        assert (await receive(a, 1))[1] == [b"a"]
         assert (await broker.queue_info("b")).ready == 1
 
 
-async def test_grpc_consumer_that_does_not_open_holds_the_others_only_briefly(amqp, monkeypatch) -> None:
-    monkeypatch.setattr(client_slots, "_JOIN_S", 0.01)
-    async with connect(amqp.api) as broker:
-        _, a, _b = await share_one_slot(broker, "ba")
-        assert await a.receive()
-
-
-async def test_grpc_consumers_follow_each_other_to_another_connection(amqp) -> None:
-    async with connect(amqp.api) as broker:
-        slots, a, b = await share_one_slot(broker, "ba")
-        while slots._calls[a.subscription] is None:
-            await a.receive(0.01)
-        members = a.subscription._connection.members
-        members.retire_channel(members.get().channel)
-        assert await b.receive()
-        assert {each.channel for each in slots._calls.values()} == {members.get().channel}
-
-
 async def test_grpc_slots_with_too_many_queues_are_rejected(amqp) -> None:
-    async with connect(amqp.api) as broker:
-        _, a, _b = await share_one_slot(broker, "a" * 101)
-        with pytest.raises(BrokerError, match="order lists 101 queues"):
-            await asyncio.wait_for(a.receive(), 10)
+    async with connect(amqp.api) as broker, amqp.api.client() as client, stream(client, "Consume") as call:
+        await broker.create_queue("a")
+        await call.write(ConsumeRequest(queue="a", credit=1, slots=shared(1, 1, "a" * 101)))
+        assert "order lists 101 queues" in (await call.fails_with())[1]

@@ -9,7 +9,6 @@ import pytest
 from structlog.testing import capture_logs
 
 from sybline import Broker, BrokerError, PublishError, limits
-from tests.support.amqp import serving_amqp
 from tests.support.examples import receive, take
 from tests.support.python_client import connect
 from tests.support.tenants import confirming, drain, publish, put_policy
@@ -88,7 +87,7 @@ async def test_deduplication_argument_may_be_a_text_and_is_stored_as_a_boolean(a
     await publish(channel, "q", b"first", b"second", headers={KEY: "k"})
     assert await drain(channel, "q") == ([b"first"] if meant else [b"first", b"second"])
     stored = amqp.api.log.machine.queue_definition("q").decoded_arguments
-    assert stored == {"x-message-deduplication": meant}, "a member of 0.7.0 could not read a text"
+    assert stored == {"x-message-deduplication": meant}
 
 
 @pytest.mark.parametrize(("value", "warnings"), [(50, 1), (3600, 1), (50_000, 0), ("50ms", 0), (0, 0)])
@@ -185,14 +184,3 @@ async def test_invalid_rule_is_named_in_the_error(amqp, name: str) -> None:
         with pytest.raises(ValueError, match="need a unique_key"):
             await broker.publish("q", b"job", replace=True)
     assert await publish(channel, "q", headers=headers) == "channel.close"
-
-
-async def test_cluster_that_is_not_upgraded_rejects_a_rule() -> None:
-    async with serving_amqp(version=7) as amqp, connect(amqp.api) as broker:
-        channel = await confirming(amqp)
-        await broker.create_queue("q")
-        for options in ({}, {"delay": 1}):
-            with pytest.raises(BrokerError, match="own rule of uniqueness needs release"):
-                await broker.publish("q", b"rule", unique_key="k", unique_until="ack", **options)
-        await broker.publish("q", b"key", unique_key="k")
-        assert await drain(channel, "q") == [b"key"]

@@ -2,12 +2,10 @@
 
 import asyncio
 from contextlib import closing
-from datetime import UTC, datetime
 
 import grpc
 import pytest
-from kombu import Producer, Queue
-from sybline.celery.transport import countdowns
+from kombu import Queue
 
 from sybline import BrokerError
 from sybline.delivery.dead_letter_keys import supply_routing_keys
@@ -18,12 +16,12 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Done
 from sybline.v1 import queues_pb2 as pb
+from tests.support.celery_apps import connected_app, url_of
 from tests.support.drain import Drain
 from tests.support.filter_model import call_as
 from tests.support.option_rows import JOBS, OPTION_ROWS, TENANT
 from tests.support.schedules import occurrence
 from tests.support.waiting import wait_for
-from tests.unit.broker.celery.kombu_programs import use
 
 
 @pytest.mark.parametrize("option", FIELDS, ids=lambda each: each.name)
@@ -82,40 +80,19 @@ async def test_purge_deletes_exactly_what_was_counted(scene, monkeypatch, state)
     assert await scene.bodies() == [each for each in JOBS if each not in seen]
 
 
-# With these alone, a task may wait for its countdown in a worker (docs/reference/celery.md).
-UNAFFECTED_BY_EARLY_DELIVERY = (
-    "max_messages",
-    "max_bytes",
-    "overflow",
-    "limits_",
-    "max_priority",
-    "retry_",
-    "dead_letter",
-    "single_",
-    "exclusive",
-    "auto_delete",
-    "expires",
-    "retention",
-    "tenant",
-    "headers",
-)
-
-
 @pytest.mark.parametrize("headers", [{}, {"x-sybline-group": TENANT}, {"x-deduplication-header": "k"}], ids=str)
-async def test_countdown_waits_in_the_queue_if_an_early_delivery_would_evade_a_rule(scene, monkeypatch, headers):
-    monkeypatch.setattr(countdowns, "clock", scene.api.clock)
+async def test_countdown_waits_in_the_queue(scene, headers):
     await scene.create(jobs=(), **({"max_bytes": 10_000} if "max_bytes" in scene.row else {}))
     await scene.set_pause(True)
-    task = {"task": "shop.work", "eta": datetime.fromtimestamp(scene.api.clock.wall_ms() / 1000 + 8, UTC).isoformat()}
 
-    def send_twice(connection):
-        for _ in range(2):
-            Producer(connection).publish("", routing_key="q", headers=task | headers, declare=[Queue("q")])
+    def send_twice():
+        with connected_app(url_of(scene.amqp)) as app:
+            for _ in range(2):
+                app.send_task("shop.work", queue=Queue("q", no_declare=True), countdown=8, headers=dict(headers))
 
-    await use(scene.api, send_twice)
+    await asyncio.to_thread(send_twice)
     stored = 1 if "x-deduplication-header" in headers and any("unique" in name for name in scene.row) else 2
-    may_hold = not headers and all(any(each in name for each in UNAFFECTED_BY_EARLY_DELIVERY) for name in scene.row)
-    assert (await scene.broker.queue_info("q")).scheduled == (0 if may_hold else stored)
+    assert (await scene.broker.queue_info("q")).scheduled == stored
     scene.api.log.advance(9)
     assert (len(await scene.bodies()), (await scene.broker.queue_info("q")).scheduled) == (stored, 0)
 

@@ -71,16 +71,3 @@ def monitor() -> None:
         receiver = app.events.Receiver(connection, handlers={"*": on_event})
         receiver.on_consume_ready = say_ready
         receiver.capture(wakeup=False)
-
-
-def work_without_celery(threads: int) -> None:
-    """Run the same tasks on Sybline's Python client."""
-    import sybline
-
-    def handle(message: Any) -> None:
-        json.loads(message.body)
-        count(DONE)
-
-    with sybline.connect(URL).blocking() as broker:
-        say_ready()
-        broker.consume(QUEUE).run(handle, workers=threads)

@@ -195,15 +195,16 @@ async def time_backlog(application: Application, tasks: int, seconds: float) -> 
 
 
 async def _measure_client(broker: Broker, setup: Setup) -> Values:
-    if broker.protocol != "sybline" or (url := await broker.celery_url()) is None:
+    if broker.protocol != "sybline":
         return {}
+    url = await broker.address("")
 
     async def run_backlog(left_s: float) -> tuple[int, float]:
         await broker.create_queue(queue := new_queue())
         async with sybline.connect(url) as client:
             await client.publish_many(queue, [json.dumps([["x" * 200], {}]).encode()] * CLIENT_BACKLOG)
-        with _application(broker, setup, url, {}, is_plain=True, queue=queue) as application:
-            application.start("work_without_celery", CHILDREN)
+        with running("client_app", setup.directory, {"BENCH_BROKER": url, "BENCH_QUEUE": queue}) as application:
+            application.start("work", CHILDREN)
             return await time_backlog(application, CLIENT_BACKLOG, left_s)
 
     return {CLIENT_RATE: await measure_backlogs(run_backlog, setup.seconds or MEASURE_S)}

@@ -18,12 +18,8 @@ def _application(broker: Broker, setup: Setup, url: str) -> AbstractContextManag
     return running("dramatiq_app", setup.directory, environment)
 
 
-async def _find_url(broker: Broker) -> str | None:
-    return None if broker.protocol == "sybline" else await broker.celery_url()  # dramatiq has no broker for gRPC.
-
-
 async def _measure_flow(broker: Broker, setup: Setup) -> Values:
-    if (url := await _find_url(broker)) is None:
+    if (url := await broker.celery_url()) is None:
         return {}
     with _application(broker, setup, url) as application:
         for _ in range(WORKERS):
@@ -34,7 +30,7 @@ async def _measure_flow(broker: Broker, setup: Setup) -> Values:
 
 
 async def _measure_backlog(broker: Broker, setup: Setup) -> Values:
-    if (url := await _find_url(broker)) is None:
+    if (url := await broker.celery_url()) is None:
         return {}
 
     async def run_backlog(left_s: float) -> tuple[int, float]:

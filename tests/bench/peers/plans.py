@@ -52,7 +52,7 @@ PLANS: dict[str, Plan] = {
     "celery": (
         Part((*OVER_AMQP, "redis"), (*MAIN_CELERY_ROWS, *FURTHER_CELERY_ROWS), SERIES),
         Part(("sybline-amqp",), ("celery-ten-queues",), SERIES),
-        Part(("sybline",), ("celery", "celery-backlog", "celery-client"), SERIES),
+        Part(("sybline",), ("celery-client",), SERIES),
     ),
     network_disk.CELERY_PLAN: (
         Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-backlog"), SERIES),

@@ -97,7 +97,7 @@ class Sybline(SyblineMembers):
         self.kind: Kind = "release" if commit else "ours"
 
     async def celery_url(self) -> str | None:
-        return await self.address("")
+        return None
 
     async def address(self, queue: str) -> str:
         return f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{self._leader}"

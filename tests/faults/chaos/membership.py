@@ -116,14 +116,14 @@ class MembershipChaos:
         if action == "add":
             done = await run_members(server, "add", member.peer_address, "--timeout", "20")
             return self._is_done(done, "ALREADY_MEMBER")
-        listed = await run_members(server, "list", "--json", "--timeout", "10")
+        listed = await run_members(server, "list", "--output=json", "--timeout", "10")
         if listed.status != 0:
             return False
         configured = listed.json["configuration"]["members"]
         ids = [each["id"] for each in configured if each["address"] == member.peer_address]
         if not ids:
             return True
-        done = await run_members(server, "remove", ids[0], "--timeout", "20")
+        done = await run_members(server, "remove", str(ids[0]), "--timeout", "20")
         return self._is_done(done, "UNKNOWN_MEMBER")
 
     @staticmethod

@@ -42,7 +42,7 @@ from tests.support.waiting import HANG_S, wait_for
 
 LEASE_S = LEASE_MS / 1000
 FRAME_BYTES = 1_500  # of the client: many frames are under way without many bytes
-PATIENCE_S = (HANG_S, 1.0)  # of programs that never hear of an unknown outcome, and of those that do
+TIMEOUTS_S = (HANG_S, 1.0)  # of programs that never hear of an unknown outcome, and of those that do
 AWAITING, SENDING = 8, 2  # publishers that await each OK, and publishers that send without waiting
 GROUP = 60  # messages of a publisher that does not wait
 GROUP_PREFIX = "g"  # of the tags of these messages
@@ -177,7 +177,7 @@ class _Hands:
         if kind == SETTLE:
             message.ack()
         else:
-            message.give_back()
+            message.nack()
 
     def leave(self, message: Message) -> None:
         self._record(message, RETURN, time.monotonic(), UNKNOWN)
@@ -210,9 +210,9 @@ async def running_streams(load: Load) -> AsyncIterator[StreamLoad]:
         stack.enter_context(mock.patch.object(publisher_module, "FRAME_BYTES", FRAME_BYTES))
         patient, hasty = [
             await stack.enter_async_context(
-                sybline.connect(*load.addresses, username=ADMIN, password=ADMIN_PASSWORD, patience_s=patience_s)
+                sybline.connect(*load.addresses, username=ADMIN, password=ADMIN_PASSWORD, timeout=timeout_s)
             )
-            for patience_s in PATIENCE_S
+            for timeout_s in TIMEOUTS_S
         ]
         stack.push_async_callback(streams.close)
         for number in range(AWAITING):

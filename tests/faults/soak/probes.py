@@ -5,16 +5,13 @@ import contextlib
 import ssl
 import time
 import traceback
-import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
 import grpc
-import kombu
 import pika
 import pytest
-from sybline.celery.transport.declarations import TEMPORARY
 
 import sybline
 from sybline.v1 import accounts_pb2, accounts_pb2_grpc, streams_pb2
@@ -283,24 +280,10 @@ class Probes:
 
     # --- Celery ---
     async def task_without_worker(self, name: str) -> None:
-        with programs.build_celery(self._url, str(self._ca)) as app:
-            async with lasting("EXPIRY_GRACE_S", 1 + timers.seconds("EXPIRY_GRACE_S")):
+        with programs.build_celery([self._cluster.amqp_url(1)], str(self._ca)) as app:
+            async with lasting("_GRACE_S", 1 + timers.seconds("_GRACE_S")):
                 await asyncio.to_thread(app.send_task, "work", queue=name, expires=1)
                 await self._wait_for(name, lambda queue: not queue.ready)
-            async with lasting("HELD_S", CHOSEN_S):
-                await asyncio.to_thread(app.send_task, "work", queue=name, countdown=CHOSEN_S)
-                await self._wait_for(name, lambda queue: queue.ready)
-
-    async def abandoned_results(self, name: str) -> None:
-        def abandon() -> None:
-            with programs.build_celery(self._url, str(self._ca)) as app, app.connection() as connection:
-                kombu.Consumer(connection, [queue]).consume()
-                connection.default_channel._delete_on_cancel.clear()  # A process that dies deletes nothing.
-
-        queue = kombu.Queue(str(uuid.uuid5(uuid.NAMESPACE_OID, name)), auto_delete=True, expires=86_400)
-        async with lasting("ABANDONED_MS"):
-            await asyncio.to_thread(abandon)
-            await self._wait_for_deletion(TEMPORARY + queue.name)
 
 
 async def outages(lone: Cluster, redis: RedisServer) -> None:

@@ -91,20 +91,21 @@ def amqp() -> None:
             return
 
 
-def build_celery(url: str, ca: str) -> Any:
+def build_celery(urls: list[str], ca: str) -> Any:
     from celery import Celery
 
-    import sybline.celery  # noqa: F401 - the import registers the transport
+    import sybline.celery
 
-    app = Celery("soak", broker=url, set_as_current=False)
-    app.conf.update(task_acks_late=True, broker_use_ssl={"ca_certs": ca})
+    app = Celery("soak", broker=urls, set_as_current=False)
+    sybline.celery.setup(app)
+    app.conf.broker_use_ssl = {"ca_certs": ca, "cert_reqs": ssl.CERT_REQUIRED}
     return app
 
 
 def celery() -> None:
     from celery.signals import worker_ready
 
-    app = build_celery(os.environ["CELERY_URL"], CA)
+    app = build_celery(os.environ["AMQP_URLS"].split(","), CA)
     app.task(name="work")(work)
     worker_ready.connect(lambda **_: note("ready", "celery"), weak=False)
     app.worker_main(["worker", "--concurrency", "2", "--without-mingle", "--hostname", f"w{os.getpid()}"])

@@ -80,6 +80,7 @@ class Soak:
         self.environment = {"PYTHONPATH": str(ROOT), timers.RECORD: os.environ[timers.RECORD]}
         self.cluster = self._build_cluster("cluster", settings, trust=trust, amqp=True)
         self.url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(self.cluster.addresses)}"
+        self.amqp_urls = [*map(self.cluster.amqp_url, self.cluster.members)]
         self.workers: dict[str, subprocess.Popen[bytes]] = {}
         self.processes: list[subprocess.Popen[bytes]] = []
         self.sent: set[str] = set()
@@ -128,8 +129,7 @@ class Soak:
         environment = {
             **self.environment,
             "MEMBERS": ",".join(self.cluster.addresses),
-            "AMQP_URLS": ",".join(map(self.cluster.amqp_url, self.cluster.members)),
-            "CELERY_URL": self.url,
+            "AMQP_URLS": ",".join(self.amqp_urls),
         }
         with (self.directory / f"{name}.log").open("ab") as log:
             self.processes.append(
@@ -155,7 +155,7 @@ class Soak:
             assert await wait_for_exit(await self.start("poison")) == -signal.SIGKILL
 
     async def keep_publishing(self, broker: sybline.Broker) -> None:
-        with programs.build_celery(self.url, str(self.directory / programs.CA)) as app:
+        with programs.build_celery(self.amqp_urls, str(self.directory / programs.CA)) as app:
             for step in itertools.takewhile(lambda _: self.is_publishing, itertools.count()):
                 names = {f"{each}/{step}": (each, "") for each in programs.STREAMS}
                 if not step % 24:
@@ -196,19 +196,9 @@ class Soak:
             await (lone := stack.enter_context(self._build_cluster("lone", settings, members=1))).start_and_wait()
             await probes.outages(lone, redis)
 
-    async def send_burst(self, name: str) -> None:
-        """Send more tasks than Celery can start, so that some wait too long in the worker."""
-        with programs.build_celery(self.url, str(self.directory / programs.CA)) as app:
-            for number in range(3):
-                self.sent.add(task := f"{name}/{number}")
-                await asyncio.to_thread(app.send_task, "work", (task,))
-
     async def probe(self, broker: sybline.Broker) -> list[str]:
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(32))  # Some probes block for a long time.
-        repeated = (
-            *probes.Probes(self.cluster, broker, self.issuer, self.url, self.directory / programs.CA),
-            self.send_burst,
-        )
+        repeated = probes.Probes(self.cluster, broker, self.issuer, self.url, self.directory / programs.CA)
         found = await asyncio.gather(
             self.visit_console(broker), probes.report(self.cause_outages), *map(probes.repeat, repeated)
         )

@@ -45,12 +45,9 @@ CONSTANTS: Final[dict[str, dict[str, Any]]] = {
     "telemetry.losses": {"ROUTINE_LOG_S": 10.0},
     "telemetry.queue_metrics": {"_DELETED_SHOWN_MS": 5_000},
     "rest.app": {"_CORS_S": 2},
-    "client.handlers": {"RETRY_DELAY_S": (0.5, 1.0)},
-    "client.idempotent_publish": {"_KEYED_PUBLISH_S_MAX": 15.0},
-    "celery.transport.countdowns": {"HELD_S": 1.0},
-    "celery.transport.leases": {"WAIT_S_MAX": 4.0},
-    "celery.transport.results": {"ABANDONED_MS": 3_000},
-    "celery.transport.kombu_transport": {"EXPIRY_GRACE_S": 3.0},
+    "client.consuming.handlers": {"RETRY_DELAY_S": (0.5, 1.0)},
+    "client.publishing.idempotent_publish": {"_KEYED_PUBLISH_S_MAX": 15.0},
+    "celery.application.senders.expiry": {"_GRACE_S": 3.0},
     "console.troubles": {"REJECTED_WITHIN_S": 8, "LONG_PAUSE_S": 4},
     "console.history": {"_FORGOTTEN_S": 5.0},
     "console.sign_on_routes": {"_LOGIN_S": 20},
@@ -74,7 +71,7 @@ def _expired_row(table: Any, now_ms: int, _budget: int) -> int:
 # The timers whose effect no client sees: a function, and what its arguments show. That is False, True, or a value that
 # names the firing, so that it counts once for all members. `probes.py` observes the others from outside.
 _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
-    "grpc.connection_age_s": ("api.engines.client_connection.ClientConnection._on_max_age", lambda _: True),
+    "grpc.connection_age_s": ("api.engines.nghttp2.lifetime.ConnectionLifetime._on_max_age", lambda _: True),
     "storage.scrub_interval_s": (
         "replication.raft.repair.scrubber.Scrubber._run_pass",
         lambda self: self._core.now_s() >= self._hot_checked_s + self.interval_s,
@@ -98,14 +95,6 @@ _WATCHED: Final[dict[str, tuple[str, Callable[..., object]]]] = {
         lambda summary, now_ms, *_: now_ms - summary.first_ms >= VALUES["_SEGMENT_MS"] and summary.lowest,
     ),
     "ROUTINE_LOG_S": ("telemetry.losses.log_loss_counts", lambda found, _: any(e.reason == "expired" for e in found)),
-    "WAIT_S_MAX": (
-        "celery.transport.leases.Lease.settle",
-        lambda self, how: (
-            how.__name__ == "nack"
-            and not (self.is_lost or self.subscription.is_cancelled)
-            and time.monotonic() - self.since_s > VALUES["WAIT_S_MAX"]
-        ),
-    ),
     "_FORGOTTEN_S": (
         "console.history.History.record_samples",
         lambda self, _, now_s: any(now_s - each.at_s > VALUES["_FORGOTTEN_S"] for each in self._queues.values()),
@@ -150,7 +139,8 @@ def shorten(packages: tuple[str, ...]) -> None:
         _replace("state_machine.dedup.retries._GRAIN_MS", 1_000)
         resolve_name("sybline.auth.passwords.PasswordHasher").__init__.__kwdefaults__["cost_n"] = 1_024
     if "client" in packages:
-        _replace("client.members.RETIRED_S", 10.0)  # Each rotation retires a channel, which would look like growth.
+        # Each rotation retires a channel, which would look like growth.
+        _replace("client.connections.members.RETIRED_S", 10.0)
     if "console" in packages:
         _replace("console.assets._STATIC", _shorten_scripts(resolve_name("sybline.console.assets._STATIC")))
 

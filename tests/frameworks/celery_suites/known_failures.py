@@ -1,6 +1,4 @@
-"""A plugin of pytest for the suites of kombu and Celery: the tests that are left out or known to fail, and why."""
-
-import os
+"""A plugin of pytest for the suite of Celery: the tests that are left out or known to fail, and why."""
 
 import pytest
 
@@ -9,17 +7,13 @@ LEFT_OUT = (
     "test_worker.py::test_run_worker",  # connects to another host
     "test_report_with_multiserver_result_backend",  # names other hosts
 )
-UNROUTABLE = "a persistent message that no queue wants raises an error, and is not dropped"
-FAILING = {
-    "test_exchanges::test_direct_routing_keys": UNROUTABLE,
-    "test_exchanges::test_publish_empty_exchange": UNROUTABLE,
-}
 SLOW = "times out on two cores, with Redis as the broker too"
 MAY_FAIL = {
     "test_chain_to_a_chord_with_large_header": SLOW,
     "test_large_group_pipeline": SLOW,
     "fail_multiple_on_body_failure": SLOW,
     "test_chord_header_id_duplicated": "publishes a property that JSON cannot hold; fails with Redis too",
+    "sent_event_respects_publish_retry": "patches a channel's basic_publish, which setup replaces for confirms",
 }
 LATE_ACKS = "expects that a running task is acked already"
 FAILING_WITH_SETUP = {
@@ -27,10 +21,6 @@ FAILING_WITH_SETUP = {
     "test_Inspect::test_query_task": LATE_ACKS,
     "test_Inspect::test_scheduled": "a countdown waits in the broker, and not in the worker",
 }
-if os.environ.get("TEST_BROKER", "").startswith("amqp"):
-    MAY_FAIL["sent_event_respects_publish_retry"] = (
-        "patches a channel's basic_publish, which setup replaces for confirms"
-    )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -38,9 +28,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     config.hook.pytest_deselected(items=left_out)
     items[:] = [item for item in items if item not in left_out]
     for item in items:
-        for part, reason in (FAILING | MAY_FAIL).items():
+        for part, reason in MAY_FAIL.items():
             if part in item.nodeid:
-                item.add_marker(pytest.mark.xfail(reason=reason, strict=part in FAILING))
+                item.add_marker(pytest.mark.xfail(reason=reason, strict=False))
         reason = FAILING_WITH_SETUP.get(item.nodeid.partition("::")[2], "")
         if reason and config.pluginmanager.has_plugin("tests.frameworks.celery_suites.with_setup"):
             item.add_marker(pytest.mark.xfail(reason=reason, strict=True))

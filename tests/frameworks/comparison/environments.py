@@ -28,23 +28,20 @@ def tree(package: str) -> Path:
     return ROOT if package == CURRENT else releases.installed(package).source
 
 
-def developer_python(package: str) -> Path:
-    """Return the interpreter that has the packages of members and of the operator, but not those of applications."""
-    return Path(sys.executable) if package == CURRENT else releases.installed(package).python
-
-
 @cache
 def python(package: str = CURRENT) -> Path:
     """Return the interpreter of the environment."""
     place, lock = INSTALLED / package / "base", tree(package) / LOCKS / "base.txt"
+    interpreter = sys.executable if package == CURRENT else releases.installed(package).python
     install = ("pip", "install", "--python", place / "bin" / "python", "--no-build-isolation", "--no-deps")
     commands = [
-        ("venv", "--no-project", "--python", developer_python(package), place),
+        ("venv", "--no-project", "--python", interpreter, place),
         (*install, "--require-hashes", "-r", tree(package) / "requirements" / "build.txt"),
         (*install, "--require-hashes", "-r", lock),
         (*install, "-e", tree(package)),
     ]
-    _install(place, lock.read_text(), commands)
+    # An editable install keeps the entry points that the project had at that time.
+    _install(place, lock.read_text() + (tree(package) / "pyproject.toml").read_text(), commands)
     return place / "bin" / "python"
 
 

@@ -22,7 +22,6 @@ from tests.frameworks.comparison.differences import find_changes, find_unintende
 from tests.support import granted_users, releases
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.redis_server import RedisServer
-from tests.support.upgrades import wait_for_common_version
 from tests.support.waiting import HANG_S, wait_until
 
 FORM = os.environ.get("COMPARISON_FORM") or "short"
@@ -80,7 +79,6 @@ class Side:
     environment: dict[str, str]
     layers: Sequence[str]
     processes: list[Process] = field(default_factory=list)
-    python_of: Callable[[str], Path] = environments.python
 
     @property
     def is_plain(self) -> bool:
@@ -94,7 +92,7 @@ class Side:
         path = os.pathsep.join(map(str, folders + [environments.layer(each, owner) for each in self.layers]))
         with (self.directory / f"{name}.log").open("ab") as log:
             popen = subprocess.Popen(
-                [self.python_of(owner), *arguments],
+                [environments.python(owner), *arguments],
                 cwd=self.directory,
                 env=self.environment | {"PYTHONPATH": path, "CONVERTED": package},
                 stdin=subprocess.PIPE,
@@ -110,8 +108,7 @@ class Side:
         """On this program's side, let the application log in as a user that has only these grants."""
         if self.package == CURRENT:
             await asyncio.to_thread(granted_users.create_user, self.cluster, "app", *flags)
-            scheme, _, rest = self.environment["BROKER_URL"].partition("://")
-            self.environment["BROKER_URL"] = f"{scheme}://app:{granted_users.PASSWORD}@{rest.rpartition('@')[2]}"
+            self.environment["BROKER_URL"] = self.cluster.amqp_url(1, user="app", password=granted_users.PASSWORD)
 
     def shell(self, name: str, module: str, package: str = CURRENT) -> Process:
         """Start a process that imports a module, and then runs the lines that it is given."""
@@ -159,7 +156,6 @@ async def compare(
     scenario: Callable[[Side], Awaitable[None]],
     *,
     layers: Sequence[str] = (),
-    scheme: str = "amqp",
     member: str = CURRENT,
     with_release: bool = False,
     **options: Any,
@@ -172,24 +168,14 @@ async def compare(
     sides = {"plain": (PLAIN, member), "converted": (CURRENT, member)}
     if with_release:
         sides[releases.LATEST] = releases.LATEST, releases.LATEST
-    notes = await _run_sides(directory, scenario, sides, layers, scheme, options)
+    notes = await _run_sides(directory, scenario, sides, layers, options)
     assert "stalled" not in notes["plain"], "the plain application did not finish, so it is no oracle"
     unintended = find_unintended(notes["plain"], notes["converted"])
     assert not unintended, "plain -> converted:\n" + "\n".join(unintended)
     if with_release:
-        _check_release(notes)
+        changes = find_changes(notes[releases.LATEST], notes["converted"])
+        assert not changes, "release -> this program:\n" + "\n".join(changes)
     return notes["plain"]
-
-
-async def compare_with_release(directory: Path, scenario: Callable[[Side], Awaitable[None]], **options: Any) -> None:
-    """Run a scenario on this program and on the last release, and fail on any unlisted change."""
-    sides = {"converted": (CURRENT, CURRENT), releases.LATEST: (releases.LATEST, releases.LATEST)}
-    _check_release(await _run_sides(directory, scenario, sides, (), "amqp", options))
-
-
-def _check_release(notes: dict[str, dict[str, list[Any]]]) -> None:
-    changes = find_changes(notes[releases.LATEST], notes["converted"])
-    assert not changes, "release -> this program:\n" + "\n".join(changes)
 
 
 async def _run_sides(
@@ -197,7 +183,6 @@ async def _run_sides(
     scenario: Callable[[Side], Awaitable[None]],
     sides: dict[str, tuple[str, str]],
     layers: Sequence[str],
-    scheme: str,
     options: dict[str, Any],
 ) -> dict[str, dict[str, list[Any]]]:
     """Return the notes of each side by its name. `sides` has its package and its member."""
@@ -207,7 +192,7 @@ async def _run_sides(
             environments.layer(name, owner)
 
     async def run(name: str, package: str, member: str) -> dict[str, list[Any]]:
-        async with _open_side(directory / name, package, layers, scheme, member) as side:
+        async with _open_side(directory / name, package, layers, member) as side:
             side.environment["OPTIONS"] = json.dumps(options)
             await scenario(side)
             return side.notes()
@@ -218,16 +203,12 @@ async def _run_sides(
 
 
 @asynccontextmanager
-async def _open_side(
-    directory: Path, package: str, layers: Sequence[str], scheme: str, member: str
-) -> AsyncIterator[Side]:
+async def _open_side(directory: Path, package: str, layers: Sequence[str], member: str) -> AsyncIterator[Side]:
     async with AsyncExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory / "cluster", members=1, amqp=True))
         if member != CURRENT:
             cluster[1].program = releases.installed(member).program
         await cluster.start_and_wait()
-        if member != CURRENT:
-            await wait_for_common_version(cluster)
         redis = RedisServer(directory / "redis")
         stack.callback(redis.stop)
         redis.start()
@@ -236,7 +217,7 @@ async def _open_side(
         environment = {  # Nothing is inherited, so no tracer finds the address or the key of a real service.
             "PATH": os.defpath,
             "C_FORCE_ROOT": "1",
-            "BROKER_URL": cluster.amqp_url(1) if scheme == "amqp" else url,
+            "BROKER_URL": cluster.amqp_url(1),
             "REDIS_URL": f"redis://127.0.0.1:{redis.port}/0",
             "MOCK_URL": f"http://127.0.0.1:{mock.sockets[0].getsockname()[1]}",
         }

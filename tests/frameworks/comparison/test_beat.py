@@ -11,17 +11,15 @@ from tests.frameworks.comparison.harness import IS_LONG, Side, compare
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 COUNTS = (1, 3) if IS_LONG else (3,)
-CASES = [(3, "monitor", "5.7", "amqp"), (1, "schemas", "5.6", "amqp")]
+CASES = [(3, "monitor", "5.7"), (1, "schemas", "5.6")]
 if IS_LONG:
-    CASES = [(*each, "5.7", "amqp") for each in product(COUNTS, ("monitor", "schemas"))]
-    CASES += [(3, "monitor opentelemetry", "5.6", "amqp"), (3, "schemas", "5.6", "sybline")]
-CASES += [(2, "monitor by-name idle", "5.7", "amqp")]  # A `tick` that names its parent, and pages of idle entries.
+    CASES = [(*each, "5.7") for each in product(COUNTS, ("monitor", "schemas"))]
+    CASES += [(3, "monitor opentelemetry", "5.6"), (3, "schemas", "5.6")]
+CASES += [(2, "monitor by-name idle", "5.7")]  # A `tick` that names its parent, and pages of idle entries.
 
 
-@pytest.mark.parametrize(("count", "packages", "version", "scheme"), CASES)
-async def test_the_application_sends_each_run_once(
-    tmp_path: Path, count: int, packages: str, version: str, scheme: str
-) -> None:
+@pytest.mark.parametrize(("count", "packages", "version"), CASES)
+async def test_the_application_sends_each_run_once(tmp_path: Path, count: int, packages: str, version: str) -> None:
     tasks = () if "schemas" in packages else ("job", "once", "singleton")  # Either makes three runs.
 
     async def scenario(side: Side) -> None:
@@ -50,7 +48,6 @@ async def test_the_application_sends_each_run_once(
         scenario,
         with_release=IS_LONG,
         layers=layers,
-        scheme=scheme,
         packages=["beat", *packages.split()],
     )
     if "schemas" in packages:

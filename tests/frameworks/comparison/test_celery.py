@@ -48,12 +48,11 @@ class Case(NamedTuple):
     pool: str
     version: str
     packages: str = ""
-    scheme: str = "amqp"
     member: str = CURRENT
 
     def __str__(self) -> str:
         member = [] if self.member == CURRENT else [self.member]
-        return "-".join((self.event.__name__, self.pool, self.version, *self.packages.split(), self.scheme, *member))
+        return "-".join((self.event.__name__, self.pool, self.version, *self.packages.split(), *member))
 
 
 SHORT = [
@@ -65,7 +64,6 @@ SHORT = [
     Case(shutdown, "threads", "5.6", "header"),
     Case(half_converted, "solo", "5.6", "sentry"),
     Case(removal, "threads", "5.7"),
-    Case(removal, "threads", "5.7", scheme="sybline"),
     Case(mixed_releases, "threads", "5.7"),
 ]
 WITH_RELEASE = [each for each in SHORT if each.event in (backlog, faults, restart)]  # The long form has all.
@@ -78,7 +76,7 @@ RARE = [
 
 
 def cover_pairs() -> list[Case]:
-    """Return cases in which each possible pair of an event, a pool, a version, a package and a transport meets."""
+    """Return cases in which each possible pair of an event, a pool, a version and a package meets."""
     versions = ("5.6", NEWEST)
     factors = (
         events.ALL,
@@ -86,12 +84,11 @@ def cover_pairs() -> list[Case]:
         versions,
         (*WITH_TRACES, "sentry2"),
         (*WITH_WORKLOADS, "results"),
-        ("amqp", "sybline"),
     )
     uncovered = {}
     for values in product(*factors):
-        event, pool, version, tracer, package, scheme = values
-        if is_possible(case := Case(event, pool, version, f"{tracer} {package}", scheme)):
+        event, pool, version, tracer, package = values
+        if is_possible(case := Case(event, pool, version, f"{tracer} {package}")):
             uncovered[case] = set(combinations(values, 2))
     cases = []
     while uncovered:
@@ -151,7 +148,6 @@ async def test_an_application_does_the_same_with_setup(tmp_path: Path, case: Cas
         tmp_path,
         scenario,
         layers=layers if case.version == NEWEST else [*layers, f"celery-{case.version}"],
-        scheme=case.scheme,
         member=case.member,
         with_release=IS_LONG or case in WITH_RELEASE,
         packages=packages,

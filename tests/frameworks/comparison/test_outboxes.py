@@ -12,7 +12,7 @@ from tests.support.postgres_server import PostgresServer
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "-m celery -A outbox_app worker -Q celery,mail --pool=solo --without-mingle --without-gossip"
 ORDERS, ROOM = 8, 5
-CASES = [("django_celery_outbox", "amqp"), ("jaiminho", "amqp"), ("jaiminho", "sybline")]
+PACKAGES = ["django_celery_outbox", "jaiminho"]
 
 
 async def run_until_killed(side: Side, call: str) -> None:
@@ -22,11 +22,11 @@ async def run_until_killed(side: Side, call: str) -> None:
     assert process.popen.returncode == -signal.SIGKILL
 
 
-@pytest.mark.parametrize(("package", "scheme"), CASES if IS_LONG else CASES[:1])
-async def test_committed_tasks_survive_a_full_queue_and_every_kill(tmp_path: Path, package: str, scheme: str) -> None:
+@pytest.mark.parametrize("package", PACKAGES if IS_LONG else PACKAGES[:1])
+async def test_committed_tasks_survive_a_full_queue_and_every_kill(tmp_path: Path, package: str) -> None:
     layers = ["django-outboxes", "sentry-2.53"]
     with PostgresServer() as database:
-        async with _open_side(tmp_path, CURRENT, layers, scheme, CURRENT) as side:
+        async with _open_side(tmp_path, CURRENT, layers, CURRENT) as side:
             side.environment["OPTIONS"] = json.dumps({"package": package, "port": database.port})
             await side.broker.create_queue("celery", max_messages=ROOM)
             await run_until_killed(side, f"serve({ORDERS})")

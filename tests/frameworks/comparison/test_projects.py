@@ -10,7 +10,7 @@ import pytest
 
 from sybline.v1.queues_pb2 import PeekMessagesRequest
 from tests.frameworks.comparison import environments
-from tests.frameworks.comparison.harness import IS_LONG, Side, compare
+from tests.frameworks.comparison.harness import CURRENT, Side, _open_side, compare
 from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 
@@ -30,16 +30,26 @@ def url_of(side: Side) -> str:
     return f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{side.cluster.addresses[0]}"
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"] if IS_LONG else ["amqp"])
-async def test_a_pool_that_replaces_celerys_tracer_runs_its_coroutines(tmp_path: Path, scheme: str) -> None:
+async def test_a_pool_that_replaces_celerys_tracer_runs_its_coroutines(tmp_path: Path) -> None:
     async def scenario(side: Side) -> None:
         side.environment["CELERY_CUSTOM_WORKER_POOL"] = "celery_aio_pool.pool:AsyncIOPool"
         side.start("worker", *WORKER, "--pool=custom")
         await side.shell("shell", "monitored_app").run("notify.apply_async(task_id='coroutine')")
         await side.wait_for_notes("_end of coroutine")
 
-    notes = await compare(tmp_path, scenario, scheme=scheme)
+    notes = await compare(tmp_path, scenario)
     assert (len(notes["runs of coroutine"]), notes["consumer imported before the pool"]) == (1, [False])
+
+
+async def test_own_options_of_apply_async_reach_the_request_as_nautobot_needs(tmp_path: Path) -> None:
+    """Plain Celery drops them over AMQP, so there is nothing to compare with."""
+    async with _open_side(tmp_path, CURRENT, (), CURRENT) as side:
+        side.environment["OPTIONS"] = "{}"
+        side.start("worker", "-m", "celery", "-A", "options_app", "worker", "--concurrency=1", "--without-mingle")
+        await side.shell("shell", "options_app").run("send()")
+        await side.wait_for_notes("options", 3)
+        sent = {"nautobot_job_user_id": "7", "nautobot_job_profile": False}
+        assert dict(side.notes()["options"]) == dict.fromkeys(("now", "later", "by name"), sent)
 
 
 async def test_failures_have_their_events_and_causes_and_a_purge_can_spare_countdowns(tmp_path: Path) -> None:

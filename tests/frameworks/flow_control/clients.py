@@ -18,7 +18,7 @@ import pytest
 from tests.frameworks.flow_control.bounds import needed_burst, peak_concurrency
 from tests.frameworks.flow_control.jobs import JOBS
 from tests.interop.amqp_suites.programs import building
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
+from tests.support.cluster import ADMIN_PASSWORD, ROOT, STEADY, SYBLINE, Cluster
 from tests.support.transcripts import is_as_shown, read_blocks
 from tests.support.waiting import wait_for, wait_until
 
@@ -121,8 +121,7 @@ async def test_flow_control_limits_hold_across_a_leader_crash(shell: Shell, clie
     assert per_group == GROUP_MAX_UNACKED or client == "dramatiq"  # It sends no headers.
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell, scheme: str) -> None:
+async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell) -> None:
     def read_starts(retries: int) -> dict[str, float]:
         lines = map(str.split, file.read_text().split("\n")[:-1])
         return {task: float(at) for task, attempt, at in lines if int(attempt) == retries}
@@ -135,8 +134,6 @@ async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell
     (shell.directory / "tasks.py").write_text(recipe)
     cluster = shell.cluster
     url = ";".join(map(cluster.amqp_url, cluster.members))
-    if scheme == "sybline":
-        url = f"sybline://{ADMIN}:{ADMIN_PASSWORD}@{','.join(cluster.addresses)}"
     celery = f"AMQP_URL='{url}' PYTHONPATH=.:$PYTHONPATH celery -A tests.frameworks.flow_control.beat_app"
     shell.start(f"{celery} worker --concurrency 2 >worker.log 2>&1")
     await shell.wait_for_consumers("reports", 1)

@@ -81,10 +81,11 @@ def run(program: str, url: str, directory: Path) -> str:
     return ran.stdout
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-def test_two_queues_with_limits_results_debouncing_and_a_direct_queue(member, tmp_path: Path, scheme: str) -> None:
-    port = member[1].amqp_port if scheme == "amqp" else member[1].grpc_port
-    assert run(CELERY, f"{scheme}://shop:{PASSWORD}@127.0.0.1:{port}", tmp_path).split() == ["last", "direct"]
+def test_two_queues_with_limits_results_debouncing_and_a_direct_queue(member, tmp_path: Path) -> None:
+    assert run(CELERY, f"amqp://shop:{PASSWORD}@127.0.0.1:{member[1].amqp_port}", tmp_path).split() == [
+        "last",
+        "direct",
+    ]
 
 
 def test_dramatiq_applies_its_limits_and_keeps_a_failed_job(member, tmp_path: Path) -> None:

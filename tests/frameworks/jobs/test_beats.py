@@ -123,16 +123,16 @@ def read_enabled_of_changed_rows(path):
 
 async def test_no_occurrence_is_doubled_or_missing_while_schedulers_and_leaders_are_killed(tmp_path):
     print(f"seed {SEED}")
-    rng, schemes = random.Random(SEED), ("amqp", "amqp", "sybline")
+    rng = random.Random(SEED)
     async with beside_cluster(tmp_path, ENTRIES + SEVERAL) as beats:
-        running = [beats.start(scheme=each) for each in schemes]
+        running = [beats.start() for _ in range(3)]
         for _ in range(ROUNDS):
             await wait_for(lambda: all((tmp_path / f"started-{each.pid}").exists() for each in running), what="beats")
             await wait_for_runs(beats, 1)
             leader = await beats.cluster.wait_leader()
             for victim in rng.sample(range(3), rng.randint(1, 2)):
                 running[victim].kill()
-                running[victim] = beats.start(scheme=schemes[victim])
+                running[victim] = beats.start()
                 await asyncio.sleep(rng.random())
             beats.cluster[leader].kill()
             await wait_for_runs(beats, 1)

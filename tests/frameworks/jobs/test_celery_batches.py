@@ -1,11 +1,9 @@
 """A group loses no task when the leader is killed, and a chord's body still waits for all of its parts."""
 
-import base64
 import json
 import os
 from contextlib import ExitStack
 from pathlib import Path
-from urllib.parse import quote
 
 import pytest
 
@@ -33,44 +31,34 @@ print(report.stored)
 """
 
 
-def list_urls(cluster: Cluster, members: list[int], scheme: str) -> list[str]:
-    if scheme == "amqp":
-        return [cluster.amqp_url(each) for each in members]
-    return [f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(cluster[each].address for each in members)}"]
-
-
-async def send_and_kill_leader(cluster: Cluster, app: JobApp, function: str, count: int, scheme: str) -> int:
+async def send_and_kill_leader(cluster: Cluster, app: JobApp, function: str, count: int) -> int:
     """Send through the leader, whose death takes the connection with it."""
     leader = await cluster.wait_leader()
     process = cluster[leader].process
     assert process is not None
-    urls = list_urls(cluster, sorted((1, 2, 3), key=lambda each: each != leader), scheme)
+    urls = [cluster.amqp_url(each) for each in sorted(cluster.members, key=lambda each: each != leader)]
     await app.run(f"app.conf.broker_url = {urls}; kill_after({count // 2}, {process.pid}); {function}({count})")
     cluster[leader].wait_stopped()
     return leader
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_killed_leader_loses_no_task_of_a_group_and_repeats_no_part_of_a_chord(
-    tmp_path: Path, monkeypatch, scheme
-):
+async def test_killed_leader_loses_no_task_of_a_group_and_repeats_no_part_of_a_chord(tmp_path: Path, monkeypatch):
     with Cluster(tmp_path / "cluster", members=3, amqp=True) as cluster, ExitStack() as stack:
         stack.callback((redis := RedisServer(tmp_path / "redis").start()).stop)
         monkeypatch.setenv("REDIS_URL", f"redis://127.0.0.1:{redis.port}")
         await cluster.start_and_wait()
-        app = stack.enter_context(JobApp(tmp_path, "batch_app", ";".join(list_urls(cluster, [1, 2, 3], scheme))))
-        await cluster.restart(await send_and_kill_leader(cluster, app, "send_group", TASKS, scheme))
-        await send_and_kill_leader(cluster, app, "send_chord", PARTS, scheme)
+        app = stack.enter_context(JobApp(tmp_path, "batch_app", ";".join(map(cluster.amqp_url, cluster.members))))
+        await cluster.restart(await send_and_kill_leader(cluster, app, "send_group", TASKS))
+        await send_and_kill_leader(cluster, app, "send_chord", PARTS)
         app.start_worker("celery", "-A", "batch_app", "worker", "--pool=solo", "--without-mingle", "--without-gossip")
-        async with sybline.connect(*list_urls(cluster, [1, 2, 3], "sybline")) as broker:
+        async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             stored, numbers = (await broker.queue_info("group")).ready, []
             assert stored == TASKS
             async with broker.consume("group", prefetch=1000) as consumer:
                 while len(numbers) < stored:
                     message = await consumer.receive(timeout=HANG_S)
                     assert message is not None
-                    body = json.loads(message.body)
-                    numbers.append((body if scheme == "amqp" else json.loads(base64.b64decode(body["body"])))[0][0])
+                    numbers.append(json.loads(message.body)[0][0])
                     message.ack()
             assert list(dict.fromkeys(numbers)) == list(range(TASKS))
             await app.wait_until_empty(broker)

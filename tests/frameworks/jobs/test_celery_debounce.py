@@ -1,4 +1,4 @@
-"""`debounce` and run-now with a real Celery worker, over both transports."""
+"""`debounce` and run-now with a real Celery worker."""
 
 from pathlib import Path
 
@@ -18,9 +18,8 @@ plain.apply_async(["reminder/success"], countdown=700 * 86_400)
 """
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_only_the_last_call_waits_and_run_now_starts_it_at_once(tmp_path: Path, scheme: str) -> None:
-    async with serving_jobs(tmp_path, "celery_app", scheme) as (app, broker, _):
+async def test_only_the_last_call_waits_and_run_now_starts_it_at_once(tmp_path: Path) -> None:
+    async with serving_jobs(tmp_path, "celery_app") as (app, broker, _):
 
         def done() -> list[str]:
             return sorted(name.partition("/")[0] for (name,) in app.notes("done"))

@@ -36,11 +36,9 @@ def run_command(address: str, line: str) -> None:
     subprocess.run([SYBLINE, *line.split()], input=ADMIN_PASSWORD.encode(), env=login, timeout=HANG_S, check=True)
 
 
-@pytest.mark.parametrize(("scheme", "pool"), [("amqp", "prefork"), ("sybline", "prefork"), ("amqp", "gevent")])
-async def test_revoked_countdown_does_not_run_after_all_workers_were_replaced(
-    tmp_path: Path, scheme: str, pool: str
-) -> None:
-    async with serving_jobs(tmp_path, "celery_endings", scheme) as (admin, broker, address):
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+async def test_revoked_countdown_does_not_run_after_all_workers_were_replaced(tmp_path: Path, pool: str) -> None:
+    async with serving_jobs(tmp_path, "celery_endings") as (admin, broker, address):
         run_command(address, "users create shop --celery=jobs --new-password-file=/dev/stdin")
         (tmp_path / "shop").mkdir()
         with JobApp(tmp_path / "shop", "celery_endings", admin.url.replace(f"//{ADMIN}:", "//shop:")) as app:

@@ -1,6 +1,5 @@
 """The figures of real Celery workers are exact, and name the member whose part a failover has taken."""
 
-import os
 from collections import Counter
 from urllib.parse import quote
 
@@ -18,8 +17,7 @@ ROUND = {"shop.tasks.charge": (0, 0, 4), "shop.tasks.sync": (4, 8, 0), INVOICE: 
 WORKER = "celery -A timed_app worker -c 2 --without-mingle --without-gossip --without-heartbeat"
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"] if "JOBS_PYTHON" in os.environ else ["amqp"])
-async def test_counts_are_exact_across_a_failover(tmp_path, scheme):
+async def test_counts_are_exact_across_a_failover(tmp_path):
     with Cluster(tmp_path / "cluster", members=3, amqp=True, settings=STEADY) as cluster:
         leader = await cluster.start_and_wait()
         serving, asked = (each for each in cluster.members if each != leader)
@@ -39,7 +37,7 @@ async def test_counts_are_exact_across_a_failover(tmp_path, scheme):
             return (await read()).queues
 
         async with sybline.connect(url) as broker:
-            with JobApp(tmp_path, "timed_app", cluster.amqp_url(serving) if scheme == "amqp" else url) as app:
+            with JobApp(tmp_path, "timed_app", cluster.amqp_url(serving)) as app:
                 app.start_worker(*WORKER.split())
                 await app.wait(has_figures, "the worker has turned the figures on")
                 await app.run("send()")

@@ -54,12 +54,10 @@ def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-def test_ping_events_and_terminate_work(member: Cluster, tmp_path: Path, scheme: str) -> None:
-    port = member[1].amqp_port if scheme == "amqp" else member[1].grpc_port
+def test_ping_events_and_terminate_work(member: Cluster, tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(APPLICATION)
-    where = {"cwd": tmp_path, "env": {**os.environ, "BROKER": f"{scheme}://worker:{PASSWORD}@127.0.0.1:{port}"}}
-    command = [sys.executable, "-m", "celery", "-A", "shop", "worker", "-c", "1", "-E", "-n", f"{scheme}@a.b"]
+    where = {"cwd": tmp_path, "env": {**os.environ, "BROKER": member.amqp_url(1, user="worker", password=PASSWORD)}}
+    command = [sys.executable, "-m", "celery", "-A", "shop", "worker", "-c", "1", "-E", "-n", "one@a.b"]
     with subprocess.Popen(command, **where) as worker:
         try:
             subprocess.run([sys.executable, "-c", ON_CALL], **where, timeout=HANG_S, check=True)

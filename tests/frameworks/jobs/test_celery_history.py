@@ -6,7 +6,7 @@ from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import ask
 from tests.support.job_apps import serving_jobs
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.parametrize("scheme", ["amqp", "sybline"])]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "celery -A incident_app worker -n one@host -c 1 --without-mingle --without-gossip"
 INCIDENT = """
 hang.apply_async(task_id="terminated")
@@ -21,10 +21,10 @@ app.control.terminate("terminated", signal="SIGKILL")
 
 
 @pytest.mark.parametrize("sends_exceptions", [True, False])
-async def test_terminated_or_revoked_task_is_recorded_as_failed(tmp_path, scheme, sends_exceptions):
+async def test_terminated_or_revoked_task_is_recorded_as_failed(tmp_path, sends_exceptions):
     if not sends_exceptions:
         (tmp_path / "secret").touch()
-    async with serving_jobs(tmp_path, "incident_app", scheme) as (app, broker, address):
+    async with serving_jobs(tmp_path, "incident_app") as (app, broker, address):
         runs = {}
 
         async def has_all():

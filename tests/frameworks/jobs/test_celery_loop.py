@@ -10,16 +10,16 @@ from tests.support.job_apps import serving_jobs
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "celery -A slow_calls_app:app worker -c 4 --without-mingle --without-gossip --without-heartbeat -P"
 CASES = [
-    ("amqp", "prefork", {"revoked": "REVOKED", "lost": "FAILURE", "raising": "FAILURE"}),
-    ("sybline", "prefork", {"revoked": "REVOKED", "overdue": "FAILURE"}),
-    ("amqp", "gevent", {"revoked": "REVOKED"}),
+    ("prefork", {"revoked": "REVOKED", "lost": "FAILURE", "raising": "FAILURE"}),
+    ("prefork", {"revoked": "REVOKED", "overdue": "FAILURE"}),
+    ("gevent", {"revoked": "REVOKED"}),
 ]
 
 
-@pytest.mark.parametrize(("scheme", "pool", "fates"), CASES if "JOBS_PYTHON" in os.environ else CASES[:1])
-async def test_only_the_result_waits_for_a_key_to_be_freed(tmp_path: Path, scheme, pool, fates) -> None:
+@pytest.mark.parametrize(("pool", "fates"), CASES if "JOBS_PYTHON" in os.environ else CASES[:1])
+async def test_only_the_result_waits_for_a_key_to_be_freed(tmp_path: Path, pool, fates) -> None:
     states = f"print(*(app.AsyncResult(each).state for each in {fates}))"
-    async with serving_jobs(tmp_path, "slow_calls_app", scheme) as (app, broker, _):
+    async with serving_jobs(tmp_path, "slow_calls_app") as (app, broker, _):
         await app.run(f"[send(each) for each in {fates}]; app.control.revoke('revoked')")
         app.start_worker(*WORKER.split(), pool)
         await app.wait(lambda: len(app.notes("call")) == len(fates), "the keys are being freed")

@@ -18,7 +18,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 IS_WHOLE = "JOBS_PYTHON" in os.environ
 HEARTBEAT_S = 3
-SCHEMES = ["amqp", "sybline"] if IS_WHOLE else ["amqp"]
 
 
 async def start(app: JobApp, flags: str) -> None:
@@ -65,11 +64,10 @@ async def test_stopping_worker_that_has_reconnected_keeps_its_tasks(tmp_path: Pa
         assert (info.ready, info.leased, len(app.notes("start"))) == (0, 0, len(names))
 
 
-@pytest.mark.parametrize("scheme", SCHEMES)
-async def test_spawned_worker_keeps_what_it_cannot_finish(tmp_path: Path, monkeypatch, scheme: str) -> None:
+async def test_spawned_worker_keeps_what_it_cannot_finish(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("SPAWN", "1")
     monkeypatch.setenv("UNKNOWN_MS", "2000")
-    async with serving_jobs(tmp_path, "pools_app", scheme) as (app, broker, address):
+    async with serving_jobs(tmp_path, "pools_app") as (app, broker, address):
         await start(app, "-c 1")
         await broker.update_queue("small", max_messages=1, overflow="reject", limits_exclude_unacked=False)
         program = """
@@ -97,9 +95,8 @@ app.send_task("typo").get(propagate=False)
         assert {each.running.worker for each in await peek(app, address, "jobs", 2)} == {"one@here"}
 
 
-@pytest.mark.parametrize("scheme", SCHEMES)
-async def test_unknown_task_shows_its_error_until_a_new_worker_runs_it(tmp_path: Path, scheme: str) -> None:
-    async with serving_jobs(tmp_path, "pools_app", scheme) as (app, broker, address):
+async def test_unknown_task_shows_its_error_until_a_new_worker_runs_it(tmp_path: Path) -> None:
+    async with serving_jobs(tmp_path, "pools_app") as (app, broker, address):
         await start(app, "-P threads -c 1")
         await broker.update_queue("jobs", max_attempts=1)
         headers = {"x-sybline-group": "acme", "x-deduplication-header": "key", "x-unique-until": "ack"}
@@ -183,10 +180,9 @@ class TestLongForms:
             await asyncio.sleep(3 * HEARTBEAT_S)
             assert (await broker.queue_info("jobs")).leased == 1
 
-    @pytest.mark.parametrize("scheme", SCHEMES)
-    async def test_nothing_loops_and_errors_can_stay_private(self, tmp_path: Path, monkeypatch, scheme: str) -> None:
+    async def test_nothing_loops_and_errors_can_stay_private(self, tmp_path: Path, monkeypatch) -> None:
         monkeypatch.setenv("SECRETIVE", "1")
-        async with serving_jobs(tmp_path, "pools_app", scheme) as (app, broker, address):
+        async with serving_jobs(tmp_path, "pools_app") as (app, broker, address):
             await start(app, "-c 1")
             await broker.update_queue("small", max_messages=1, overflow="reject", limits_exclude_unacked=False)
             broadcast = "fatal.apply_async(queue='all', declare=[app.amqp.queues['all'].exchange])"

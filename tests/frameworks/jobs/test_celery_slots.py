@@ -5,7 +5,6 @@ import json
 import os
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 import pytest
 
@@ -20,7 +19,6 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 IS_WHOLE = "JOBS_PYTHON" in os.environ
-SCHEMES = ["amqp", "sybline"]
 QUEUES = ("urgent", "mail", "jobs")
 
 
@@ -48,16 +46,9 @@ async def list_consumers(address: str, queue: str) -> Any:
     return (await ask(address, "Queues.GetQueue", request)).queue.consumers
 
 
-def url_of(cluster: Cluster, scheme: str, *members: int) -> str:
-    if scheme == "amqp":
-        return ";".join(map(cluster.amqp_url, members))
-    return f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@" + ",".join(cluster[each].address for each in members)
-
-
-@pytest.mark.parametrize("scheme", SCHEMES)
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"] if IS_WHOLE else ["prefork"])
-async def test_worker_holds_one_task_for_its_slot_and_takes_the_most_urgent(tmp_path: Path, scheme, pool) -> None:
-    async with serving_jobs(tmp_path, "slots_app", scheme) as (app, broker, address):
+async def test_worker_holds_one_task_for_its_slot_and_takes_the_most_urgent(tmp_path: Path, pool) -> None:
+    async with serving_jobs(tmp_path, "slots_app") as (app, broker, address):
         write_setup(app, queue_order=QUEUES, queues={"urgent": {"max_unacked": 1}, "mial": {}})
         await app.run("send(*['jobs', 'mail', 'urgent'] * 2, gate='open')")
         await start(app, f"-P {pool} -c 1 -Q jobs,mail --without-heartbeat")
@@ -74,14 +65,14 @@ async def test_worker_holds_one_task_for_its_slot_and_takes_the_most_urgent(tmp_
         assert "names the queue mial, but" in app.log
 
 
-@pytest.mark.parametrize("scheme", SCHEMES)
 @pytest.mark.parametrize("fault", ["kill", "stop"] if IS_WHOLE else ["kill"])
-async def test_starts_keep_to_rates_caps_and_pauses_through_a_failover(tmp_path: Path, scheme, fault) -> None:
+async def test_starts_keep_to_rates_caps_and_pauses_through_a_failover(tmp_path: Path, fault) -> None:
     with Cluster(tmp_path / "cluster", amqp=True) as cluster:
         leader = await cluster.start_and_wait()
         others = sorted({1, 2, 3} - {leader})
-        async with sybline.connect(url_of(cluster, "sybline", *others)) as broker:
-            with JobApp(tmp_path, "slots_app", url_of(cluster, scheme, leader, *others)) as app:
+        addresses = [cluster[each].address for each in others]
+        async with sybline.connect(*addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
+            with JobApp(tmp_path, "slots_app", ";".join(map(cluster.amqp_url, (leader, *others)))) as app:
                 write_setup(app, queues={"mail": {"rate_limit": "2/s", "rate_burst": 1}, "urgent": {"max_unacked": 1}})
                 await app.run("send(*['jobs'] * 6, gate='open')")
                 await start(app, "-P threads -c 6")
@@ -109,9 +100,8 @@ async def test_starts_keep_to_rates_caps_and_pauses_through_a_failover(tmp_path:
 class TestLongForms:
     __test__ = IS_WHOLE
 
-    @pytest.mark.parametrize("scheme", SCHEMES)
-    async def test_task_that_kills_its_worker_is_the_only_dead_letter(self, tmp_path: Path, scheme: str) -> None:
-        async with serving_jobs(tmp_path, "slots_app", scheme) as (app, broker, _):
+    async def test_task_that_kills_its_worker_is_the_only_dead_letter(self, tmp_path: Path) -> None:
+        async with serving_jobs(tmp_path, "slots_app") as (app, broker, _):
             write_setup(app, queues={queue: {"max_attempts": 1} for queue in QUEUES}, queue_order=["urgent"])
             await app.run("fatal.apply_async(queue='urgent'); send(*['jobs', 'mail'] * 50)")
             await start(app, "-P threads -c 3")
@@ -119,10 +109,9 @@ class TestLongForms:
                 await app.wait_until_empty(broker, queue)
             assert [(await broker.queue_info(f"{queue}-dlq")).ready for queue in QUEUES] == [1, 0, 0]
 
-    @pytest.mark.parametrize("scheme", SCHEMES)
-    async def test_slots_follow_the_autoscaler_on_quorum_queues(self, tmp_path: Path, monkeypatch, scheme) -> None:
+    async def test_slots_follow_the_autoscaler_on_quorum_queues(self, tmp_path: Path, monkeypatch) -> None:
         monkeypatch.setenv("QUORUM", "1")
-        async with serving_jobs(tmp_path, "slots_app", scheme) as (app, broker, _):
+        async with serving_jobs(tmp_path, "slots_app") as (app, broker, _):
             write_setup(app)
             await start(app, "--autoscale 2,1")
             await app.run("send(*['jobs', 'mail', 'urgent'] * 3, gate='open')")
@@ -140,9 +129,8 @@ class TestLongForms:
             await app.run("send(*['jobs', 'mail', 'urgent'] * 3, gate='open')")
             assert await count_unacked(broker) == held
 
-    @pytest.mark.parametrize("scheme", SCHEMES)
-    async def test_rollback_to_code_without_limits_frees_a_limited_queue(self, tmp_path: Path, scheme) -> None:
-        async with serving_jobs(tmp_path, "slots_app", scheme) as (app, _, _):
+    async def test_rollback_to_code_without_limits_frees_a_limited_queue(self, tmp_path: Path) -> None:
+        async with serving_jobs(tmp_path, "slots_app") as (app, _, _):
             write_setup(app, queues={"mail": {"rate_limit": "1/h", "rate_burst": 1}}, queue_order=["mail"])
             await app.run("send('mail', 'mail', 'jobs')")
             await start(app, "-P threads -c 2")

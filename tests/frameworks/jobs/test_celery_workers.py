@@ -3,7 +3,6 @@
 import os
 from collections import Counter
 from pathlib import Path
-from urllib.parse import quote
 
 import pytest
 
@@ -18,7 +17,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 IS_WHOLE = "JOBS_PYTHON" in os.environ
 SHAPES = ("plain", "retried", "delayed", "chain", "group", "chord", "subtask", "send_task", "shared_task", "base")
 COSTLY_SHAPES = SHAPES if IS_WHOLE else SHAPES[:1]  # For the outcomes that replace a process.
-WORKERS = [("amqp", "prefork"), ("sybline", "gevent"), ("amqp", "gevent"), ("sybline", "prefork")]
 DUPLICATE = """
 import sys
 first, second = send("plain/success"), plain.delay(account="acme", name="plain/success")
@@ -37,15 +35,14 @@ async def count_errors(cluster: Cluster) -> Counter[str]:
     return Counter(each.error.partition(":")[0].rpartition(".")[2] for each in peeked.messages)
 
 
-@pytest.mark.parametrize(("scheme", "pool"), WORKERS if IS_WHOLE else WORKERS[:2])
-async def test_every_task_ends_as_done_dead_letter_or_duplicate(tmp_path: Path, scheme: str, pool: str) -> None:
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+async def test_every_task_ends_as_done_dead_letter_or_duplicate(tmp_path: Path, pool: str) -> None:
     worker = f"celery -A celery_app worker -P {pool} -c 4 --without-mingle --without-heartbeat".split()
     with Cluster(tmp_path / "cluster", members=3 if IS_WHOLE else 1, amqp=True) as cluster:
         leader = await cluster.start_and_wait()
         members = sorted(cluster.members, key=lambda each: each != leader)
-        own_url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(cluster[each].address for each in members)}"
-        url = own_url if scheme == "sybline" else ";".join(map(cluster.amqp_url, members))
-        async with sybline.connect(own_url) as broker:
+        url = ";".join(map(cluster.amqp_url, members))
+        async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
             with JobApp(tmp_path, "celery_app", url) as app:
 
                 async def send(tasks: list[str]) -> None:
@@ -55,7 +52,7 @@ async def test_every_task_ends_as_done_dead_letter_or_duplicate(tmp_path: Path, 
                     return sorted(name for (name,) in app.notes("done"))
 
                 # The queue has a backlog before its first worker starts.
-                assert await app.run(DUPLICATE) == f"False True REVOKED {scheme == 'sybline'}"
+                assert await app.run(DUPLICATE) == "False True REVOKED False"
                 await send(
                     names(SHAPES, "success", "exception")
                     + names(COSTLY_SHAPES, "time-limit")
@@ -89,8 +86,6 @@ async def test_every_task_ends_as_done_dead_letter_or_duplicate(tmp_path: Path, 
 
                 await broker.purge("jobs-dlq")
                 await broker.update_queue("jobs", max_attempts=2, max_unacked=0 if pool == "prefork" else 1)
-                if scheme == "sybline":  # Its workers read the limit when they connect.
-                    app.start_worker(*worker)
                 await send(names(COSTLY_SHAPES, "killed"))
                 await app.wait_until_empty(broker)
                 # With gevent, the whole worker dies, so only the broker can report an error.

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.amqp import serving_amqp
-from tests.support.api_server import ADMIN, ADMIN_PASSWORD
+from tests.support.celery_apps import url_of
 from tests.support.job_apps import JobApp
 from tests.support.redis_server import RedisServer
 
@@ -40,10 +40,9 @@ def _results(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @asynccontextmanager
-async def leaving_one_dead_letter(directory: Path, module: str, scheme: str, letters: str) -> AsyncIterator[JobApp]:
+async def leaving_one_dead_letter(directory: Path, module: str, letters: str) -> AsyncIterator[JobApp]:
     async with serving_amqp() as amqp:
-        address = f"127.0.0.1:{amqp.server.port}" if scheme == "amqp" else amqp.api.address
-        with JobApp(directory, module, f"{scheme}://{ADMIN}:{ADMIN_PASSWORD}@{address}") as app:
+        with JobApp(directory, module, url_of(amqp)) as app:
             yield app
             [letter] = (machine := amqp.api.log.machine).peek(letters, 0)
             assert (letter.dead_letter_info.reason, letter.dead_letter_info.failures) == ("delivery_limit", 1)
@@ -56,21 +55,21 @@ async def run_while_workers_restart(app: JobApp, program: str) -> str:
     return caller.result()
 
 
-@pytest.mark.parametrize(("scheme", "pool"), [("amqp", "gevent"), ("sybline", "prefork")])
-async def test_task_that_kills_its_worker_fails_with_its_chord(tmp_path: Path, scheme: str, pool: str) -> None:
-    async with leaving_one_dead_letter(tmp_path, "celery_orphans", scheme, "jobs-dlq") as app:
+@pytest.mark.parametrize("pool", ["gevent", "prefork"])
+async def test_task_that_kills_its_worker_fails_with_its_chord(tmp_path: Path, pool: str) -> None:
+    async with leaving_one_dead_letter(tmp_path, "celery_orphans", "jobs-dlq") as app:
         app.start_worker(*WORKER, "-P", pool)
         assert await run_while_workers_restart(app, FAILING_CHORD) == "ChordError WorkerLostError"
     assert (app.notes("ran"), app.notes("errback")) == ([("poison",), ("other",)], [("WorkerLostError",)])
 
 
 async def test_parts_that_are_killed_after_their_success_still_start_the_body(tmp_path: Path) -> None:
-    async with leaving_one_dead_letter(tmp_path, "celery_orphans", "amqp", "jobs-dlq") as app:
+    async with leaving_one_dead_letter(tmp_path, "celery_orphans", "jobs-dlq") as app:
         app.start_worker(*WORKER)
         assert await run_while_workers_restart(app, COUNTED_CHORD) == "body"
 
 
 async def test_actor_that_kills_its_worker_has_a_failed_result(tmp_path: Path) -> None:
-    async with leaving_one_dead_letter(tmp_path, "dramatiq_orphans", "amqp", "jobs.XQ") as app:
+    async with leaving_one_dead_letter(tmp_path, "dramatiq_orphans", "jobs.XQ") as app:
         app.start_worker("dramatiq", "dramatiq_orphans", "--processes", "1", "--threads", "1")
         assert await run_while_workers_restart(app, FAILING_ACTOR) == "WorkerLostError"

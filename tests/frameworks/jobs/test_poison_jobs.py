@@ -8,7 +8,7 @@ import pytest
 
 from sybline.delivery import consumer
 from tests.support.amqp import serving_amqp
-from tests.support.api_server import ADMIN, ADMIN_PASSWORD
+from tests.support.celery_apps import url_of
 from tests.support.cluster import ROOT
 from tests.support.python_client import connect
 from tests.support.waiting import wait_for
@@ -16,17 +16,17 @@ from tests.support.waiting import wait_for
 pytestmark = pytest.mark.slow
 ATTEMPTS = int(os.environ.get("POISON_ATTEMPTS") or 1)  # The job defaults have 5, which takes four more workers.
 WORKERS = [  # The last item says which processes lack our package, so that countdowns wait in the worker (N-12).
-    ("dramatiq", "amqp", "q.XQ", ["sender"]),
-    ("celery", "amqp", "q-dlq", ["plain"]),
-    ("celery", "amqp", "q-dlq", ["sender"]),
-    ("celery", "sybline", "q-dlq", []),
+    ("dramatiq", "q.XQ", ["sender"]),
+    ("celery", "q-dlq", ["plain"]),
+    ("celery", "q-dlq", ["sender"]),
+    ("celery", "q-dlq", []),
 ]
 
 
-@pytest.mark.parametrize(("framework", "scheme", "letters", "plain"), WORKERS if ATTEMPTS > 1 else WORKERS[:3], ids=str)
-async def test_poison_job_goes_alone_and_countdowns_stop_nothing(framework, scheme, letters, plain):
+@pytest.mark.parametrize(("framework", "letters", "plain"), WORKERS if ATTEMPTS > 1 else WORKERS[:3], ids=str)
+async def test_poison_job_goes_alone_and_countdowns_stop_nothing(framework, letters, plain):
     async with serving_amqp() as amqp, connect(amqp.api) as broker:
-        machine, address = amqp.api.log.machine, f"127.0.0.1:{amqp.server.port}"
+        machine = amqp.api.log.machine
         names = ["q", "long", *(["q.DQ"] if framework == "dramatiq" else [])]
         for name in names:
             routing = (
@@ -35,8 +35,7 @@ async def test_poison_job_goes_alone_and_countdowns_stop_nothing(framework, sche
                 else {"dead_letters": bool(plain) or None}
             )
             await broker.create_queue(name, max_attempts=ATTEMPTS, **routing)
-        url = f"{scheme}://{ADMIN}:{ADMIN_PASSWORD}@{address if scheme == 'amqp' else amqp.api.address}"
-        program = sys.executable, "-m", "tests.frameworks.jobs.poisoned_application", framework, url, *plain
+        program = sys.executable, "-m", "tests.frameworks.jobs.poisoned_application", framework, url_of(amqp), *plain
         supervisor = await asyncio.create_subprocess_exec(*program, cwd=ROOT)
 
         def is_done():

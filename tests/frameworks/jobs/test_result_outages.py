@@ -40,9 +40,9 @@ def redis(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RedisServ
     server.stop()
 
 
-@pytest.mark.parametrize(("scheme", "pool"), [("amqp", "solo"), ("sybline", "prefork"), ("amqp", "gevent")])
-async def test_results_become_final_once_the_backend_is_back(tmp_path: Path, redis, scheme: str, pool: str) -> None:
-    async with serving_jobs(tmp_path, "celery_outages", scheme) as (app, broker, _):
+@pytest.mark.parametrize("pool", ["solo", "prefork", "gevent"])
+async def test_results_become_final_once_the_backend_is_back(tmp_path: Path, redis, pool: str) -> None:
+    async with serving_jobs(tmp_path, "celery_outages") as (app, broker, _):
         await app.run(ENDINGS)
         app.start_worker(*WORKER, "-P", pool)
         await app.wait(lambda: app.notes("ran"), "the first task runs")
@@ -65,9 +65,8 @@ async def test_results_become_final_once_the_backend_is_back(tmp_path: Path, red
 
 
 @pytest.mark.usefixtures("redis")
-@pytest.mark.parametrize("scheme", ["amqp", "sybline"])
-async def test_only_a_task_that_starts_takes_a_token(tmp_path: Path, scheme: str) -> None:
-    async with serving_jobs(tmp_path, "celery_outages", scheme) as (app, broker, _):
+async def test_only_a_task_that_starts_takes_a_token(tmp_path: Path) -> None:
+    async with serving_jobs(tmp_path, "celery_outages") as (app, broker, _):
         (tmp_path / "released").touch()
         await app.run(DISCARDED)
         app.start_worker(*WORKER, "-P", "threads", "-Q", "limited")

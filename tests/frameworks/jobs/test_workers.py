@@ -13,7 +13,7 @@ from tests.support.needs import missing
 
 pytestmark = pytest.mark.integration
 
-CHOSEN = ("celery-amqp-prefork-tutorial", "celery-sybline-prefork-tutorial", "get-loop", "process-pool")
+CHOSEN = ("celery-prefork-tutorial", "celery-prefork-setup", "get-loop", "process-pool")
 
 
 async def test_jobs_start_once_through_a_stop_a_rolling_restart_and_a_deletion(tmp_path: Path) -> None:

@@ -67,17 +67,16 @@ def _send_with_client(url: str, queue: str, job: str) -> None:
         broker.publish(queue, job.encode())
 
 
-def _celery(scheme: str, pool: str, settings: str) -> Kind:
-    name = f"celery-{scheme}-{pool}-{settings}"
-    late_acks = CELERY_AMQP if scheme == "amqp" else RESUMING
-    column = {"defaults": EARLY_ACKS, "tutorial": late_acks, "setup": CELERY_SETUP}[settings]
+def _celery(pool: str, settings: str) -> Kind:
+    name = f"celery-{pool}-{settings}"
+    column = {"defaults": EARLY_ACKS, "tutorial": CELERY_AMQP, "setup": CELERY_SETUP}[settings]
     slots = 1 if pool == "solo" else 2
     worker = ("worker", "--pool", pool, "--concurrency", str(slots), "--hostname", name, "--loglevel", "INFO")
-    if (scheme, pool) == ("amqp", "gevent"):  # As docs/celery.md advises.
+    if pool == "gevent":  # As docs/celery.md advises.
         worker += ("--without-heartbeat",)
     arguments = ("-m", "celery", "--app", f"{PROGRAMS}.celery_app", *worker)
     environment = {"WORKER_SETTINGS": settings, "C_FORCE_ROOT": "1"}
-    return Kind(name, column, scheme, arguments, _send_to_celery, environment, slots=slots)
+    return Kind(name, column, "amqp", arguments, _send_to_celery, environment, slots=slots)
 
 
 def _dramatiq(name: str, column: int, settings: str) -> Kind:
@@ -89,8 +88,8 @@ def _dramatiq(name: str, column: int, settings: str) -> Kind:
 KINDS = {
     each.name: each
     for each in (
-        *(_celery(*each) for each in product(("amqp", "sybline"), ("prefork", "gevent"), ("defaults", "tutorial"))),
-        *(_celery("amqp", pool, "setup") for pool in ("prefork", "gevent", "threads", "solo")),
+        *(_celery(*each) for each in product(("prefork", "gevent"), ("defaults", "tutorial"))),
+        *(_celery(pool, "setup") for pool in ("prefork", "gevent", "threads", "solo")),
         _dramatiq("dramatiq", OTHER_AMQP, "defaults"),
         _dramatiq("dramatiq-setup", SYBLINE_BROKER, "setup"),
         Kind(

@@ -6,9 +6,6 @@ from tests.frameworks.workers.programs import jobs
 
 app = Celery("matrix", broker=jobs.setting("URL"))
 app.conf.task_default_queue = jobs.setting("QUEUE")
-# The transports encode messages differently, so their workers must not hear each other.
-_SCHEME = jobs.setting("URL").partition(":")[0]
-app.conf.update(event_exchange=f"events-{_SCHEME}", control_exchange=f"control-{_SCHEME}")
 if jobs.setting("SETTINGS") == "tutorial":
     app.conf.update(
         broker_transport_options={"confirm_publish": True}, task_acks_late=True, worker_prefetch_multiplier=1

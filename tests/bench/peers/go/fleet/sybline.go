@@ -25,8 +25,6 @@ import (
 const (
 	keepalive = 5 * time.Second // as streams.proto asks
 	queueSize = 100_000_000
-	// Members of 0.2.0 do not respond to a keepalive, so a stream that has lasted this long counts as served.
-	subscribeTimeout = 500 * time.Millisecond
 )
 
 // syblineClient logs in once. Its session is valid on every member.
@@ -147,7 +145,6 @@ func (c *syblineClient) consume(address, queue string, subscribed func(), handle
 		}
 	}()
 	subscribed = sync.OnceFunc(subscribed)
-	defer time.AfterFunc(subscribeTimeout, subscribed).Stop()
 	for {
 		response, err := stream.Recv()
 		if err != nil {
