@@ -127,15 +127,16 @@ class JobConsumer(ResumingConsumer):
         self.raise_if_lost()  # The loop starts next, and a step such as mingle may have ignored the error.
         handle = super().create_task_handler(*values, **options)
 
-        def handle_as_current(message: Any) -> object:
+        def handle_as_current(message: Any) -> None:
             current_consumer.set(self)  # Any greenlet that waits for the connection may get a delivery.
-            return handle(message)
+            handle(message)
 
-        def receive(message: Any) -> object:
+        def receive(message: Any) -> None:
             unpack_properties(message)
             if unwrap_envelope(message) and (delay_ms := remaining_delay_ms(message, self.app.now().timestamp())):
-                return self.unknown_tasks.delay(message, delay_ms, partial(handle_as_current, message))
-            return handle_as_current(message)
+                self.unknown_tasks.delay(message, delay_ms, partial(handle_as_current, message))
+            else:
+                handle_as_current(message)
 
         return receive
 
