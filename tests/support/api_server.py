@@ -74,6 +74,7 @@ def build_server(
     reflection: bool = False,
     **more: Any,
 ) -> ApiServer:
+    more.setdefault("max_connections", limits.CLIENT_CONNECTIONS_MAX)  # A test may have patched the limit.
     return ApiServer(api_context, host=host, port=port, reflection=reflection, engine=engine, **more)
 
 

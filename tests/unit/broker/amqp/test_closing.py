@@ -8,7 +8,7 @@ from sybline import limits
 from sybline.amqp import connection
 from sybline.delivery import consumer
 from sybline.delivery.in_flight import LARGE_BYTES
-from sybline.errors import DeadlinePassed, NoLeader, Overloaded
+from sybline.errors import DeadlinePassed, MembersTooOld, NoLeader, Overloaded
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine import commands
 from sybline.state_machine.commands import Ack, CloseSession, EnqueueFrame, LeaseMessages, OpenSession, Subscribe
@@ -276,3 +276,9 @@ async def test_a_method_that_finds_no_leader_closes_the_connection(member: Amqp,
     channel = await with_queue(member)
     member.api.log.error = NoLeader()
     assert ending(await channel.ask(method, queue="q")) == ("connection", 320)
+
+
+async def test_login_is_rejected_while_a_member_runs_too_old_a_release(member: Amqp) -> None:
+    member.api.log.error = MembersTooOld("member 3 runs an earlier release")
+    close = await (await member.dial()).log_in()
+    assert (ending(close), "member 3 runs an earlier release" in close["reply_text"]) == (("connection", 320), True)

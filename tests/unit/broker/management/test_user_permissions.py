@@ -141,8 +141,11 @@ async def test_topic_permissions_in_a_stored_role_apply_until_the_next_import(
         "permissions": [ANN | ALL],
         "topic_permissions": [topic],
     }
-    destinations = (*(f"amq.{each}/*" for each in ("direct", "fanout", "headers", "match", "topic")), *granted)
-    rights = NO_WRITE_RIGHTS | dict.fromkeys(("SubmitMessage", "SubmitBatchedMessages"), destinations)
+    built_in = [f"amq.{each}" for each in ("direct", "fanout", "headers", "match", "topic")]
+    destinations = (*(f"{each}/*" for each in built_in), *granted)
+    rights = NO_WRITE_RIGHTS | {"CreateQueue": ("*",)}
+    rights |= dict.fromkeys(("SubmitMessage", "SubmitBatchedMessages"), destinations)
+    rights |= dict.fromkeys(("AddRoutingKey", "DeleteRoutingKey"), (*built_in, "events", *destinations))
     async with replaying("rabbitmq.ann", rights, ALL, "management") as site:
         await site.change("PUT", "/exchanges/%2F/events", {"type": "topic"})
         await site.change("PUT", "/permissions/%2F/ann", ALL)
