@@ -42,7 +42,9 @@ _HINTS: Final = {
     "exceeded maximum nesting depth": _TOO_DEEP,
     "found unexpected end of stream": "a quote is not closed",
     "found unknown escape character": "a backslash in double quotes starts an escape; use single quotes",
-    "found invalid Unicode character escape code": "the surrogate pairs of JSON need a file name that ends in .json",
+    "found invalid Unicode character escape code": (
+        "write the character itself, because JSON's surrogate pairs need a file name that ends in .json"
+    ),
 }
 
 
