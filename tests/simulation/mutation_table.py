@@ -80,7 +80,7 @@ MUTATIONS: tuple[Mutation, ...] = (
             "core.send_when_synced(peer, self._chunk_reply(message, 0, m",
             "core.post(peer, self._chunk_reply(message, 0, m",
         ),
-        ("snapshots", "everything", "late"),
+        ("needless snapshot",),
     ),
     Mutation(
         "answers wait for the end of the sync, not its beginning",

@@ -8,6 +8,7 @@ from unittest import mock
 from sybline import limits
 from sybline.errors import FailStop
 from sybline.membership.configuration import Promote, Remove
+from sybline.replication.raft.messages import Append, SnapshotChunk
 from sybline.storage.checkpoints.checkpoint import NO_CHECKPOINT, PREFIX, checkpoint_name, load_root_file
 from sybline.storage.checkpoints.checkpoint_store import CheckpointStore
 from sybline.storage.identity import FileOwner, Identity
@@ -48,6 +49,20 @@ def figure_8() -> None:
         for member in (2, 3, 4):
             stage.exchange(5, member)
     assert stage.nodes[5].commit_index >= 2
+
+
+def needless_snapshot() -> None:
+    """A chunk of a snapshot arrives before the committed entries that make it needless are synced."""
+    stage = Stage()
+    stage.lead(1, 2, 3)
+    for member in (2, 3):
+        stage.exchange(1, member)
+    follower, entry = stage.nodes[4], stage.journal(1).entry(1)
+    with mock.patch.object(follower, "flush"):  # as while an earlier sync is still running
+        follower.receive(1, Append(entry.term, prev=0, prev_term=0, commit=1, round=0, entries=(entry,)))
+    follower.receive(1, SnapshotChunk(entry.term, 1, entry.term, snapshot_id=1, total=1, offset=0, round=0, data=b""))
+    follower.tick()
+    assert follower.commit_index == stage.journal(4).durable == 1
 
 
 def late_answer() -> None:
@@ -377,6 +392,7 @@ SCHEDULES: dict[str, Callable[[], None]] = {
     **hung_disks.SCHEDULES,
     "figure 8": figure_8,
     "late answer": late_answer,
+    "needless snapshot": needless_snapshot,
     "answer overtaken": answer_overtaken,
     "image behind the log": image_behind_the_log,
     "image behind the state": image_behind_the_state,

@@ -15,7 +15,7 @@ import pytest
 
 import sybline
 from sybline.celery.revocations import records
-from sybline.celery.revocations.stream import open_stream
+from sybline.celery.revocations.stream import RevocationStream
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
 from sybline.storage.files import RealFiles
@@ -31,7 +31,6 @@ from tests.support.waiting import HANG_S, wait_for, wait_until
 pytestmark = pytest.mark.integration
 
 EVENTS = ("restart", "restore", "recovery", "rollback")
-HELD = "SYBLINE_MEMBER__MAX_STATE_VERSION"
 RESUMABLE = ("syb-resumable", "true")
 # It prints each body, and the reason of the error that ends it. It acks those of the queue "jobs" on a line of input.
 CONSUMER = """
@@ -113,14 +112,6 @@ class Disaster:
             await call.write(streams_pb2.ConsumeRequest(queue="ledger", subscription="own", stream=options))
             return int((await call.read()).stream.incarnation)
 
-    async def release_state_version(self) -> None:
-        async def has_marks() -> bool:
-            return bool((await self.fetch(stream={"start": "first"})).cursor.count("-") == 3)
-
-        del self.member.environment[HELD]
-        await Disaster(self.cluster, "restart").strike()
-        await wait_until(has_marks, what="state version 11")
-
     @contextmanager
     def consumer(self, python: Path | str, queue: str, reader: str = "") -> Iterator[tuple[Any, Path]]:
         output = self.cluster.directory / f"{queue}-{reader}-{python == sys.executable}"
@@ -134,8 +125,8 @@ class Disaster:
 
 
 @asynccontextmanager
-async def facing(event: str, directory: Path, **settings: str) -> AsyncIterator[Disaster]:
-    with Cluster(directory, members=1, settings={**STEADY, **settings}, amqp=True) as cluster:
+async def facing(event: str, directory: Path) -> AsyncIterator[Disaster]:
+    with Cluster(directory, members=1, settings=STEADY, amqp=True) as cluster:
         await cluster.start_and_wait()
         yield Disaster(cluster, event)
 
@@ -269,33 +260,15 @@ async def test_pending_ack_of_the_original_api_misses_the_message_that_reuses_it
             await client.batch_ack("jobs", list(new))
 
 
-@pytest.mark.parametrize("event", ["restore", "recovery"])
-async def test_id_stays_when_the_state_version_rises_after_a_disaster(tmp_path: Path, event: str) -> None:
-    async with facing(event, tmp_path, **{HELD: "10"}) as disaster, sybline.connect(disaster.url) as broker:
-        await broker.create_queue("ledger", queue_type="stream")
-        await broker.create_queue("jobs")
-        await disaster.save()
-        await disaster.strike()
-        await broker.publish("jobs", b"job")
-        before = await disaster.read_ids(), await disaster.read_incarnation(RESUMABLE)
-        await disaster.release_state_version()
-        assert (await disaster.read_ids(), await disaster.read_incarnation(RESUMABLE)) == before
-
-
-async def test_incarnation_of_a_hand_written_client_stays_at_the_upgrade_and_protects_it_at_a_restore(
-    tmp_path: Path,
-) -> None:
-    async with facing("restore", tmp_path, **{HELD: "10"}) as disaster, sybline.connect(disaster.url) as broker:
+async def test_incarnation_of_a_hand_written_client_protects_it_at_a_restore(tmp_path: Path) -> None:
+    async with facing("restore", tmp_path) as disaster, sybline.connect(disaster.url) as broker:
         await broker.create_queue("ledger", queue_type="stream")
         await publish(broker, "ledger", "saved", 2)
         plain = await disaster.read_incarnation(RESUMABLE)
-        await disaster.release_state_version()
-        assert await disaster.read_incarnation(RESUMABLE) == plain
         assert await disaster.read_incarnation(RESUMABLE, ("syb-client-name", "audit")) == plain
         await disaster.save()
         await disaster.strike()
         await publish(broker, "ledger", "new", 2)
-        # This is also how a released reader returns whose last call began below state version 11.
         with pytest.raises(grpc.aio.AioRpcError, match="offset is from before a restore"):
             await disaster.read_incarnation(RESUMABLE, start="3", incarnation=plain)
         tagged = await disaster.read_incarnation(RESUMABLE, start="2", incarnation=plain)
@@ -303,24 +276,17 @@ async def test_incarnation_of_a_hand_written_client_stays_at_the_upgrade_and_pro
         assert await disaster.read_incarnation(start="3", incarnation=plain) == plain  # It never gets a tag.
 
 
-@pytest.mark.parametrize("successor", ["new cluster", "restore under a held version"])
-async def test_released_reader_notices_a_successor_without_own_ids(tmp_path: Path, successor: str) -> None:
-    async with facing("restore", tmp_path, **{HELD: "10"}) as disaster:
+async def test_released_reader_notices_a_new_cluster_at_the_same_address(tmp_path: Path) -> None:
+    async with facing("restore", tmp_path) as disaster:
         async with sybline.connect(disaster.url) as broker:
             await broker.create_queue("ledger", queue_type="stream")
-            await disaster.save()
-            await disaster.release_state_version()
             await publish(broker, "ledger", "lost", 2)
         with disaster.consumer(releases.installed().python, "ledger") as (process, output):
             await wait_for_line(output, "lost-1")
             process.send_signal(signal.SIGSTOP)
-            if successor == "new cluster":
-                disaster.member.kill()
-                shutil.rmtree(disaster.member.data_dir)
-                await disaster.cluster.start_and_wait()
-            else:
-                disaster.member.environment[HELD] = "10"
-                await disaster.strike()
+            disaster.member.kill()
+            shutil.rmtree(disaster.member.data_dir)
+            await disaster.cluster.start_and_wait()
             async with sybline.connect(disaster.url) as broker:
                 await broker.create_queue("ledger", queue_type="stream")
                 await publish(broker, "ledger", "new", 3)
@@ -339,12 +305,13 @@ async def test_ids_and_shared_positions_outlast_several_disasters(tmp_path: Path
             await publish(broker, "all", f"saved{history}", 2)
             ids = await disaster.read_ids() | ids
             shared.append({"cursor": (await disaster.fetch(stream={"start": "first"}, max_messages=32)).cursor})
-            incarnation = await disaster.read_incarnation(RESUMABLE, ("syb-client-name", ""))
+            incarnation = await disaster.read_incarnation(RESUMABLE)
             shared.append({"stream": {"start": str(len(ids)), "incarnation": incarnation}})
             await disaster.save()
             await publish(broker, "all", "lost", 1)
             lost.append({"cursor": (await disaster.fetch(stream={"start": "first"}, max_messages=32)).cursor})
-            lost.append({"stream": {"start": str(len(ids) + 1), "incarnation": incarnation}})
+            if history:  # Only after a fork does an incarnation name its history.
+                lost.append({"stream": {"start": str(len(ids) + 1), "incarnation": incarnation}})
             await disaster.strike()
         assert await disaster.read_ids() == ids
         await publish(broker, "all", "new", 2)
@@ -396,8 +363,8 @@ async def test_recovery_from_a_damaged_log_keeps_all_ids_and_the_positions_befor
             await disaster.fetch(cursor=after.cursor)
 
 
-@pytest.mark.parametrize(("scheme", "event"), [("amqp", "restore"), ("sybline", "rollback")])
-async def test_worker_reads_the_revocations_of_the_new_history(tmp_path: Path, scheme: str, event: str) -> None:
+@pytest.mark.parametrize("event", ["restore", "rollback"])
+async def test_worker_reads_the_revocations_of_the_new_history(tmp_path: Path, event: str) -> None:
     def revoke(label: str, count: int) -> None:
         with connected_app(url) as app:
             for each in labels(label, count):
@@ -405,8 +372,7 @@ async def test_worker_reads_the_revocations_of_the_new_history(tmp_path: Path, s
 
     def follow(*position: Any) -> tuple[Any, list[bytes]]:
         app, found = stack.enter_context(connected_app(url)), list[bytes]()
-        stream = open_stream(app, stack.enter_context(app.connection_for_read()))
-        stack.callback(stream.close)
+        stream = RevocationStream(app, stack.enter_context(app.connection_for_read()))
         stream.catch_up(found.append, *position)
         return stream, found
 
@@ -414,18 +380,15 @@ async def test_worker_reads_the_revocations_of_the_new_history(tmp_path: Path, s
         return [key.strip('"') for each in found for key in records.decode_record(each)[0]]
 
     async with facing(event, tmp_path) as disaster:
-        url = disaster.cluster.amqp_url(1) if scheme == "amqp" else disaster.url
+        url = disaster.cluster.amqp_url(1)
         with ExitStack() as stack:
             revoke("saved", 1)
             await disaster.save()
             revoke("lost", 2)
-            stream, running = follow(0)
+            stream, _ = follow(0)
             position = stream.next_offset, stream.last_record
             assert follow(*position)[1] == []
-            if scheme == "amqp":
-                stack.close()
+            stack.close()
             await disaster.strike()
             revoke("new", 3)
             assert keys(follow(*position)[1]) == ["saved-0", *labels("new", 3)]
-            if scheme == "sybline":  # Its consumer reconnects by itself.
-                await wait_for(lambda: set(labels("new", 3)) <= set(keys(running)), what="the new revocations")
