@@ -89,13 +89,11 @@ class JobApp:
 
 
 @asynccontextmanager
-async def serving_jobs(
-    directory: Path, module: str, scheme: str = "amqp"
-) -> AsyncIterator[tuple[JobApp, sybline.Broker, str]]:
+async def serving_jobs(directory: Path, module: str) -> AsyncIterator[tuple[JobApp, sybline.Broker, str]]:
     """Yield an application on one member, a client of that member, and its address."""
     with Cluster(directory / "cluster", members=1, amqp=True) as cluster:
         await cluster.start_and_wait()
         url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster.addresses[0]}"
         async with sybline.connect(url) as broker:
-            with JobApp(directory, module, cluster.amqp_url(1) if scheme == "amqp" else url) as app:
+            with JobApp(directory, module, cluster.amqp_url(1)) as app:
                 yield app, broker, cluster.addresses[0]

@@ -60,7 +60,7 @@ def _render_queue_fields_js() -> str:
         "LIMITS": [{name: getattr(each, name) for name in limit_keys} for each in LIMITS],
         "POLICY": [
             {name: value for name, value in asdict(each).items() if name != "since"}
-            | {"kind": type(each).__name__, "flag": each.flags[0], "help": each.help}
+            | {"kind": type(each).__name__, "flag": each.flag, "help": each.help}
             for each in FEATURE_FIELDS
         ],
         "APPLY_TO": list(policy_keys.APPLY_TO),

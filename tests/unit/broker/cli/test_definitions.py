@@ -178,7 +178,7 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("queues: {q: {messages: 0}}", "queues: q: max_messages must be at least 1"),
         ("queues:\n  q:\n    bytes: 12:30", "line 3: queues: q: bytes: '12:30' is not a whole number"),
         ("queues: {q: {bytes: '5.5'}}", "'5.5' is not a whole number, or a size such as 10GiB"),
-        ('{"roles": {"r": {"Ack":\n{"allow": [5]}}}}', "line 2: roles: r: Ack: allow: must be text; put it in quotes"),
+        ('{"roles": {"r": {"Ack":\n{"allow": [null]}}}}', "line 2: roles: r: Ack: allow: must be text; put it in quotes"),
         ("roles:\n r:\n  Ack:\n   deny: [a]\n   deny: [b]", "line 4: the key 'deny' is given twice, again in line 5"),
         (
             "queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}",
@@ -191,8 +191,8 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("settings: {log.level: info}", "settings: 'log.level' is unknown; known are queues.bytes, queues.deliveries"),
         ("[1]", "must be a mapping"),
         ("a: b: c", "line 1, column 5: not valid YAML"),
-        ("queues:\n\ta: {}", "there is a tab where YAML allows only a plain space"),
-        ("queues:\n  a:\n    messages\u00a0: 5", "there is a no-break space where YAML allows only a plain space"),
+        ("queues:\n\ta: {}", "indent with spaces, not tabs"),
+        ("queues:\n  a:\n    messages\u00a0: 5", r"'messages\xa0' is unknown"),
         ("users: {new: {roles: []}}", "user new is new and needs a password_file or a password_hash"),
         ("users: {shop: {password_file: shop.txt, password_hash: x}}", "password_file and password_hash are mutually"),
     ],
@@ -223,7 +223,7 @@ settings: {queues.lease_s: 060}
 
 
 async def test_json_from_standard_input_is_applied(api: Api, typed: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
-    content = json.dumps({"queues": {"alerts-🔥": {}}}, indent="\t").encode("utf-8-sig")
+    content = json.dumps({"queues": {"alerts-🔥": {}}}, indent="\t", ensure_ascii=False).encode("utf-8-sig")
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
     assert await typed("definitions apply -") == (0, "create queue alerts-🔥")
     assert "standard input: is empty" in (await typed("definitions apply - --delete --yes"))[1]

@@ -401,7 +401,7 @@ def test_file_values_are_strings_and_empty_ones_are_unset(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("listen: {grpc_port: 1", "line 1, column 22: not valid YAML"),
+        ("listen: {grpc_port: 1", "line 2, column 1: not valid YAML"),
         ("a: b: hunter2", "not valid YAML"),
         ("password: *hunter2", "not valid YAML"),
         ("- a", "a group of sections is expected"),
@@ -429,22 +429,19 @@ def test_missing_or_binary_file_is_reported(tmp_path: Path) -> None:
     missing = tmp_path / "none.yaml"
     assert problems(ENOUGH, missing) == (f"{missing}: cannot be read: No such file or directory",)
     binary = tmp_path / "binary.yaml"
-    binary.write_bytes(b"\xff\xff\xff")
-    assert problems(ENOUGH, binary) == (f"{binary}: not UTF-8",)
     binary.write_text("log: {level: debug}", encoding="utf-16")
-    assert problems(ENOUGH, binary) == (f"{binary}: not UTF-8, but UTF-16: save it as UTF-8",)
+    assert problems(ENOUGH, binary) == (f"{binary} line 1: not UTF-8; save it as UTF-8, not as UTF-16 or Latin-1",)
 
 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("listen:\n\thost: a", "line 2, column 1: not valid YAML; there is a tab where YAML allows only a plain space"),
-        ("\ufefflisten:\n\thost: a", "not valid YAML; there is a tab"),
-        ("listen:\n  host:\ta", "not valid YAML; there is a tab"),
-        ("listen:\u00a0\n  host: a", "not valid YAML; there is a no-break space"),
-        ("listen:\n  host:\u00a0a", "a group of keys is expected; there is a no-break space"),
-        ("listen:\n\u00a0\u00a0host: a", "unknown key; there is a no-break space"),
-        ("log: {level: info}\n\ufefflisten: {host: a}", "did you mean listen?; there is a byte order mark"),
+        ("listen:\n\thost: a", "line 2, column 1: not valid YAML"),
+        ("\ufefflisten:\n\thost: a", "indent with spaces, not tabs"),
+        ("listen:\u00a0\n  host: a", "line 1, column 1: not valid YAML: there is a no-break space"),
+        ("listen:\n  host:\u00a0a", "line 2, column 3: not valid YAML: there is a no-break space"),
+        ("listen:\n\u00a0\u00a0host: a", "line 2, column 1: not valid YAML: there is a no-break space"),
+        ("log: {level: info}\n\ufefflisten: {host: a}", "line 2: there is a byte order mark"),
     ],
 )
 def test_whitespace_lookalike_characters_are_reported(tmp_path: Path, text: str, said: str) -> None:

@@ -32,8 +32,8 @@ async def change_group(client: MemberClient, arguments: Namespace, options: Queu
     """Change the options of the group that `--group` names."""
     word = arguments.group_word
     for name in (name for name in options.specified() if name not in GROUP_EXCEPTION_OPTIONS):
-        allowed = ", ".join(BY_NAME[each].flags[0] for each in GROUP_EXCEPTION_OPTIONS)
-        raise UsageError(f"{BY_NAME[name].flags[0]} cannot be used with --{word}, which supports only {allowed}")
+        allowed = ", ".join(BY_NAME[each].flag for each in GROUP_EXCEPTION_OPTIONS)
+        raise UsageError(f"{BY_NAME[name].flag} cannot be used with --{word}, which supports only {allowed}")
     change = pb.GroupException(group=arguments.group, options=options.specified())
     request = pb.ConfigureGroupsRequest(name=arguments.name, groups=[change])
     response = await client.call_with_retries("Queues.ConfigureGroups", request)

@@ -36,15 +36,15 @@ def add_option_flags(parser: Any, fields: Iterable[QueueField], *, is_change: bo
     for each in fields:
         default = "unchanged" if is_change else _describe_default(each)
         group.add_argument(
-            each.flags[0],
+            each.flag,
             *_JOB_FLAGS.get(each.name, ()),
             dest=each.name,
             help=f"{each.help} (default: {default})",
             **_value_parsing_kwargs(each),
         )
         if is_change and isinstance(each, Name):  # No flag accepts an empty value.
-            flag = each.flags[0].replace("--", "--no-", 1)
-            group.add_argument(flag, dest=each.name, action="store_const", const="", help=f"remove {each.flags[0]}")
+            flag = each.flag.replace("--", "--no-", 1)
+            group.add_argument(flag, dest=each.name, action="store_const", const="", help=f"remove {each.flag}")
 
 
 def _describe_default(field: QueueField) -> str:

@@ -158,7 +158,7 @@ def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str
             origin = "its default" if is_default else "the queue's own"
             if source == "job defaults" and queue.job_defaults.limits.HasField(each.name):
                 now += ", from the application's code"
-            yield f"  {each.flags[0].removeprefix('--')}", f"{now} ({origin}: {before})"
+            yield f"  {each.flag.removeprefix('--')}", f"{now} ({origin}: {before})"
 
 
 def _format_option_value(field: QueueField, options: QueueOptions) -> str:
@@ -177,7 +177,7 @@ def _describe_options(options: QueueOptions) -> str:
         if limit := policy.get(f"{prefix}rate_limit"):
             policy[f"{prefix}rate_limit"] = Rate.of(limit, policy.pop(f"{prefix}rate_period_ms", 0))
     return ", ".join(
-        each.flags[0].removeprefix("--")
+        each.flag.removeprefix("--")
         + ("" if policy[each.name] is True else f" {each.format_value(policy[each.name])}")
         for each in FEATURE_FIELDS
         if each.name in policy
