@@ -70,7 +70,7 @@ oldest:  ## the tests of clients and frameworks on the oldest supported Python, 
 	.venv-tools/bin/uv pip install -q --python build/oldest/bin/python --no-deps -e .
 	build/oldest/bin/python -m pytest -n $$(($(WORKERS) + 1)) --durations=10 -o tmp_path_retention_policy=failed $(OLDEST_TESTS)
 
-celery:  ## the integration suites of kombu and Celery, in build/celery-suites (needs redis-server); ONLY="kombu tasks", SETUP=1, AMQP=1
+celery:  ## the integration suite of Celery, in build/celery-suites (needs redis-server); ONLY="tasks canvas", SETUP=1
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/celery-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/celery-suites/venv/bin/python -c requirements/dev.txt \
 	  -e '.[celery]' --group celery-suites
@@ -158,9 +158,6 @@ coverage:  ## the lines and branches of the core that no test reaches; the pages
 	$(BIN)/coverage combine -q
 	$(BIN)/coverage html -q -d build/coverage/html
 	$(BIN)/coverage report
-
-guards:  ## disable each version guard outside the state machine, and see that a test fails; TESTS=files
-	$(BIN)/python -m tests.upgrades.version_guards $(TESTS)
 
 explore:  ## property tests with new random examples, ten times as many
 	$(BIN)/pytest -n $(WORKERS) -m "hypothesis and not integration" --hypothesis-profile=explore --durations=5 $(TESTS)

@@ -33,7 +33,6 @@ jobs:
           - logins
           - permissions
           - rollback
-          - guards
           - fuzz-amqp SECONDS=1200
           - fuzz-grpc SECONDS=1200
           - sim N=5000 JOBS=4

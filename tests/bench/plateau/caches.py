@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sybline import limits
-from sybline.auth import passwords, rabbitmq_permissions
+from sybline.auth import passwords
 from sybline.definitions.steps.behaviour import derive_behaviour
 from sybline.delivery import bodies, entry_maps
 from sybline.delivery.entry_bodies import EntryBodies
@@ -80,7 +80,6 @@ class Caches:
             (passwords._VERIFIED_MAX, verify_password),
             (sessions._END_REASONS_MAX, end_connection),
             (expressions._CACHED_RESULTS_MAX, lambda name: expressions.matches("^orders-.*", name)),
-            (limits.QUEUES_MAX, rabbitmq_permissions._is_valid_role_entity),
             (2 * encoded_bytes.cache_info().maxsize, lambda name: encoded_bytes(int(name[:5], 16))),
         ]
         for count, step in steps:

@@ -55,7 +55,7 @@ def _compress(content: bytes) -> bytes:
 
 def _render_queue_fields_js() -> str:
     """Return the tables of queue options and of policies as a JavaScript module."""
-    limit_keys = ("name", "key", "flags", "setting", "label", "help", "unit", "minimum", "maximum")
+    limit_keys = ("name", "key", "flag", "setting", "label", "help", "unit", "minimum", "maximum")
     tables = {
         "LIMITS": [{name: getattr(each, name) for name in limit_keys} for each in LIMITS],
         "POLICY": [

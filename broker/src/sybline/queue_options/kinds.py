@@ -45,9 +45,9 @@ class QueueField(ABC):
         return self.name
 
     @property
-    def flags(self) -> tuple[str, ...]:
+    def flag(self) -> str:
         """The command-line flag."""
-        return ("--" + self.name_without_unit.replace("_", "-"),)
+        return "--" + self.name_without_unit.replace("_", "-")
 
     @property
     def help(self) -> str:

@@ -24,7 +24,7 @@ const limitFields = (valueOf) =>
 
 /** Return `limits` of a form as command-line flags. An empty field means no limit. */
 const limitFlags = (given, limits = LIMITS) =>
-  limits.map(({ key, flags, minimum }) => [flags[0], given[key] || (minimum ? "" : "0")]);
+  limits.map(({ key, flag, minimum }) => [flag, given[key] || (minimum ? "" : "0")]);
 
 /** Return `limits` of a form as the message QueueOptions. */
 const limitsOf = (given, limits = LIMITS) => Object.fromEntries(limits.map(({ key, name }) => [name, given[key] || "0"]));
