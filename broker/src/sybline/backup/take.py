@@ -157,7 +157,7 @@ class BackupRun:
         return await self._attempt_backup()
 
     async def _attempt_backup(self) -> Manifest:
-        connection = Connection(self._access, timeout_s=self._options.login_s, is_in_order=True)
+        connection = Connection(self._access, timeout_s=self._options.login_s, is_in_order=True, checks_cluster=True)
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_callback(connection.close)
             try:

@@ -176,7 +176,7 @@ class Consumer:
         """Return the timeout that a renewal of its leases must name, or 0 if the state machine's default is right."""
         if self.adapter_timeout_ms is not None:
             return 0
-        return self.own_timeout_ms or self._machine().lease_timeout_ms(self.key)
+        return self.own_timeout_ms or self.queue_timeout_ms
 
     # --- credit and leases ---
     def add_credit(self, messages: int, body_bytes: int = 0) -> None:

@@ -4,7 +4,7 @@ KeyError: 'id'
   at shop/tasks.py:12 in read_address
   at shop/tasks.py:31 in send_invoice
 
-A wrapped exception comes first among the frames. Older members take that line for a frame, and filters ignore it.
+A wrapped exception comes first among the frames. Filters ignore that line.
 
 SyncError: the sync has failed
   at shop/tasks.py:12 in read_address (cause: KeyError: 'id')

@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from sybline.client.blocking import LoopThread
 from sybline.client.connections.access import Access, Certificates
 from sybline.client.connections.connection import Connection
-from sybline.client.errors import AuthenticationError, BrokerError, from_rpc, read_reason
+from sybline.client.errors import AuthenticationError, BrokerError, from_rpc
 from sybline.client.listing import list_all
 from sybline_operator import limits
 
@@ -51,11 +51,6 @@ def is_login_rejected(error: BrokerError) -> bool:
     return isinstance(error, AuthenticationError) or error.reason == "TOO_MANY_FAILED_LOGINS"
 
 
-def _reject_if_too_old(error: grpc.aio.AioRpcError) -> BrokerError | None:
-    """Keep a call that needs a later state version from being retried, because that may be held for weeks."""
-    return BrokerError(error.details() or "", reason) if (reason := read_reason(error)) == "MEMBERS_TOO_OLD" else None
-
-
 class BrokerSession:
     """A blocking, thread-safe wrapper of the client's connection. Calls have deadlines, and raise BrokerError."""
 
@@ -66,11 +61,7 @@ class BrokerSession:
 
     def call(self, method: str, request: Any, *, vhost: str = "", timeout_s: float | None = None) -> Any:
         """Make an idempotent call, such as "Queues.GetQueue", with retries. The virtual host "" is the default one."""
-        return self._loop.run(
-            lambda: self._connection.call(
-                method, request, vhost=vhost, timeout_s=timeout_s, rejection=_reject_if_too_old
-            )
-        )
+        return self._loop.run(lambda: self._connection.call(method, request, vhost=vhost, timeout_s=timeout_s))
 
     def list_all[M: Message](self, method: str, request: Any, found: M, *, vhost: str = "") -> M:
         """Call a paginated list RPC, and return all pages merged into one response."""

@@ -135,9 +135,8 @@ def _restart_pod(step: RestartPod, api: KubernetesApi, wanted: Wanted, seen: Obs
             if not _blocks_all_evictions(api, wanted, seen):
                 return ""
         except ApiError as error:
-            # Either a second budget covers the pods, which blocks drains as well, or the operator still has the RBAC
-            # rules of an earlier version.
-            if error.status not in (HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.FORBIDDEN):
+            # This status means that a second budget covers the pods, which blocks drains as well.
+            if error.status != HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise
     api.delete("v1", "Pod", where, step.pod, uid=step.uid)
     return text

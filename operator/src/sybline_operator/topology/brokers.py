@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from sybline.addresses import join_address
 from sybline.client.connections.access import Access, Certificates
-from sybline.client.errors import MEMBER_TOO_OLD_TEXT, BrokerError, ClosedError, UnavailableError
+from sybline.client.errors import BrokerError, ClosedError, UnavailableError
 from sybline.tls.files import TlsFileError
 from sybline_operator import limits
 from sybline_operator.cluster.broker_session import BrokerSession, is_login_rejected
@@ -28,7 +28,7 @@ _REASONS: Final = {
     **dict.fromkeys(
         ("OTHER_OWNER", "IS_DEAD_LETTER", "DEAD_LETTER_NAME_TAKEN", "USER_PROTECTED", "IDENTITY_BOUND"), Reason.CONFLICT
     ),
-    **dict.fromkeys(("UNIMPLEMENTED", "MEMBERS_TOO_OLD"), Reason.MEMBERS_TOO_OLD),
+    "MEMBERS_TOO_OLD": Reason.MEMBERS_TOO_OLD,
     "VHOST_NOT_FOUND": Reason.VHOST_NOT_FOUND,
 }
 _INVALID: Final = ("INVALID_ARGUMENT", "INVALID_BINDING", "INVALID_PATTERN", "OPTION_FIXED")
@@ -39,8 +39,7 @@ class Rejected(NotReady):
     """The cluster rejected a call."""
 
     def __init__(self, error: BrokerError) -> None:
-        text = MEMBER_TOO_OLD_TEXT if error.reason == "UNIMPLEMENTED" else str(error)
-        super().__init__(_REASONS.get(error.reason, Reason.REJECTED), text)
+        super().__init__(_REASONS.get(error.reason, Reason.REJECTED), str(error))
         self.broker_reason = error.reason
         self.is_permanent = error.reason in _INVALID
 

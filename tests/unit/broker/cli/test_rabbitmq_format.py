@@ -117,7 +117,7 @@ async def test_http_import_overwrites_existing_policies_and_users_but_not_queues
     assert [found[section][0]["read"] for section in ("permissions", "topic_permissions")] == ["2", "2"]
     assert (found["policies"][0]["definition"], found["exchanges"][0]["type"]) == ({"max-length": 2}, "direct")
     assert (queue["auto_delete"], queue["arguments"]["x-max-length"], len(found["bindings"])) == (True, 1, 2)
-    assert "exported_arguments" in own["sybline"], "a queue that no import has made is not repaired"
+    assert "exported_arguments" in own["sybline"], "an existing queue is not changed"
 
 
 async def test_a_user_without_permissions_is_imported_without_any(site: Site, typed: Typed, tmp_path: Path) -> None:

@@ -91,7 +91,7 @@ class QueueAdministration:
         shown = queue_to_proto(stats, access, self._log.now_ms())
         if any(stats.policies) or stats.has_job_defaults:
             shown.option_sources.update(machine.option_sources(key))
-        timeout_ms = min(machine.lease_timeout_ms(key), TTL_MS_MAX)
+        timeout_ms = min(machine.consumer_timeout_ms(key), TTL_MS_MAX)
         if timeout_ms != stats.options.consumer_timeout_ms:  # It comes from the argument or a policy.
             if not shown.HasField("effective_options"):
                 shown.effective_options.CopyFrom(shown.options)

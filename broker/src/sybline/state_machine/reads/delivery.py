@@ -104,10 +104,6 @@ class DeliveryReads:
         found = self._state.queues.get(queue)
         return 0 if found is None else options.consumer_timeout_ms(found, found.policies)
 
-    def lease_timeout_ms(self, queue: QueueKey) -> int:
-        """Like `consumer_timeout_ms`, for consumers other than those of AMQP, which have had it for longer."""
-        return self.consumer_timeout_ms(queue)
-
     def attempts_before_removal(self, queue: QueueKey) -> int:
         """Return after how many expired leases a message may leave its queue, or 0 if it is always delivered again."""
         if (found := self._state.queues.get(queue)) is None:
