@@ -14,7 +14,7 @@ _Row: TypeAlias = tuple[str, str]  # an argument and its meaning
 _Group: TypeAlias = tuple[str, str, tuple[_Row, ...]]  # a title, a description and arguments
 _COMMON_USES: Final = 7  # A flag that so many commands have with the same meaning is described once.
 _REPEATED_WORDS: Final = 15  # Flags whose meanings have so many words are not described a second time.
-_OPTIONS: Final = {each.flags[0]: each.help for each in FIELDS}  # They have a page of their own.
+_OPTIONS: Final = {each.flag: each.help for each in FIELDS}  # They have a page of their own.
 
 
 def describe_commands() -> Iterator[str]:

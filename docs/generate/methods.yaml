@@ -2,13 +2,12 @@
 # tests/unit/broker/cli/test_methods_page.py runs the commands in this order. Run `make references` after a change.
 
 Queues:
-  CreateQueue: "`queues create orders --dead-letters`"
-  DeclareQueue: "`queues create prices --message-ttl 30s`"
+  DefineQueue: "`queues create orders --dead-letters`"
+  CreateQueue, DeclareQueue: "only for clients of 0.11.0; use `DefineQueue`"
   ListQueues: "`queues list`"
   GetQueue: "`queues show orders`"
-  UpdateQueue: "`queues set-limits orders --max-messages 500000`"
-  DefineQueue: "`queues create mail --type quorum`"
   ConfigureQueue: "`queues update orders --retry-delay 1s`"
+  UpdateQueue: "only for clients of 0.11.0; use `ConfigureQueue`"
   ConfigureGroups: "`queues update orders --group acme --rate-limit 5/s`"
   ListGroupExceptions: "`queues overrides orders`"
   BindQueue: "`queues bind orders parcels`"
@@ -41,17 +40,17 @@ Exchanges:
   ListExchanges: "`exchanges list`"
   GetExchange: "`exchanges show events`"
   UpdateExchange: "`exchanges update events --alternate unrouted`"
-  Bind: "`exchanges bind events 'prices.#' --queue prices`"
+  Bind: "`exchanges bind events 'orders.#' --to-exchange amq.topic`"
   ListBindings: "`exchanges bindings events`"
-  TraceRoute: "`exchanges trace events prices.eu`"
-  Unbind: "`exchanges unbind events 'prices.#' --queue prices`"
+  TraceRoute: "`exchanges trace events orders.eu`"
+  Unbind: "`exchanges unbind events 'orders.#' --to-exchange amq.topic`"
   DeleteExchange: "`exchanges delete events --yes`"
 
 Vhosts:
   PutVhost: "`vhosts create eu`"
   ListVhosts: "`vhosts list`"
   DeleteVhost: "`vhosts delete eu --yes`"
-  PutPolicy: "`policies set short ^prices '{\"message-ttl\":60000}'`"
+  PutPolicy: "`policies set short ^orders '{\"message-ttl\":60000}'`"
   ApplyChanges: "see [changes under traffic](definitions.md#changes-under-traffic)"
   ListPolicies: "`policies list`"
   DeletePolicy: "`policies delete short`"

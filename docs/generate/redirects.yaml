@@ -17,14 +17,14 @@ amqp.md:
   headers-across-protocols: reference/amqp.md#headers-across-protocols
 celery.md:
   debouncing: unique-jobs.md#debouncing
-  differences-from-rabbitmq: reference/celery.md#differences-from-rabbitmq
-  sending-tasks: reference/celery.md#sending-tasks
-  delivery-guarantees: reference/celery.md#delivery-guarantees
-  countdown-and-eta: reference/celery.md#countdown-and-eta
-  priorities: reference/celery.md#priorities
-  expiry: reference/celery.md#expiry
-  topic-exchanges: reference/celery.md#topic-exchanges
-  temporary-queues: reference/celery.md#temporary-queues
+  differences-from-rabbitmq: reference/celery.md#tasks-from-sybline
+  sending-tasks: reference/celery.md#tasks-from-sybline
+  delivery-guarantees: reference/celery.md#tasks-from-sybline
+  countdown-and-eta: reference/celery.md#tasks-from-sybline
+  priorities: reference/celery.md#tasks-from-sybline
+  expiry: reference/celery.md#tasks-from-sybline
+  topic-exchanges: reference/celery.md#tasks-from-sybline
+  temporary-queues: reference/celery.md#tasks-from-sybline
 clients.md:
   publish-options-in-the-streaming-rpc: reference/api.md#publish-options-in-the-streaming-rpc
 comparison.md:

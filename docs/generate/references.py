@@ -141,7 +141,7 @@ def _describe_alert(rule: dict[str, Any]) -> tuple[str, ...]:
 
 def _queue_options() -> Iterator[str]:
     rows = (
-        (f"`{each.name}`", f"`{each.flags[0]}`", each.help, _range_of(each), _default_of(each), _notes_on(each))
+        (f"`{each.name}`", f"`{each.flag}`", each.help, _range_of(each), _default_of(each), _notes_on(each))
         for each in FIELDS
     )
     yield format_table(("option", "flag", "meaning", "range", "default", "notes"), rows)
@@ -164,8 +164,7 @@ def _default_of(option: QueueField) -> str:
 def _notes_on(option: QueueField) -> str:
     notes = ["fixed at creation"] * option.is_fixed + ["also for a dead-letter queue"] * option.applies_to_dead_letters
     if isinstance(option, Limit):
-        names = (option.key, *option.flags[1:], option.python_alias)
-        notes.append("older names: " + ", ".join(f"`{name}`" for name in names if name))
+        notes.append(f"files and settings also accept `{option.key}`")
     return "; ".join(notes)
 
 
