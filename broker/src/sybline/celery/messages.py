@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 
@@ -21,12 +20,13 @@ MALFORMED: Final = (
     *(ContentDisallowed, SerializationError),
 )
 _PROPERTIES_BYTES_MAX: Final = 4096  # All headers of a message must fit into one frame.
-# Celery passes some options on after it has used them, and a retry also passes `redelivered`.
 _KNOWN_OPTIONS: Final = frozenset(
     (
         *dict(amqp.Message.PROPERTIES),
         *read_signature(Producer.publish).parameters,
-        *("argsrepr", "kwargsrepr", "origin", "redelivered"),
+        *("argsrepr", "kwargsrepr", "now", "origin", "timezone"),  # Celery passes these on after it has used them.
+        *("interval", "max_retries", "propagate"),  # A chord passes its own options on to its tasks.
+        "redelivered",  # A retry passes its `delivery_info` on.
     )
 )
 log = logging.getLogger(__name__)
@@ -41,7 +41,7 @@ def pack_properties(options: Mapping[str, Any]) -> dict[str, str]:
     for name in filter(_is_applications_own, options):
         try:
             fits = len(dumps(packed | {name: options[name]})) <= _PROPERTIES_BYTES_MAX
-        except MALFORMED:  # Plain Celery ignores such an option, so it must not fail the call.
+        except Exception:  # noqa: BLE001 - an application's object may raise anything, and plain Celery ignores it
             fits = False
         if fits:
             packed[name] = options[name]
@@ -53,8 +53,10 @@ def pack_properties(options: Mapping[str, Any]) -> dict[str, str]:
 def unpack_properties(message: Any) -> None:
     """Move the options in that header to the properties of a received message."""
     if (packed := message.headers.pop(PROPERTIES_HEADER, None)) is not None:
-        with suppress(*MALFORMED):  # Any program may have set the header.
+        try:
             message.properties.update(select_own_properties(loads(packed)))
+        except MALFORMED as error:  # Any program may have set the header, or registered a type that this one lacks.
+            log.warning("A task runs without its call's own options, which this worker cannot decode: %r", error)
 
 
 def select_own_properties(properties: Mapping[str, Any]) -> dict[str, Any]:

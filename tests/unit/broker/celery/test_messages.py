@@ -95,17 +95,21 @@ async def test_only_a_call_with_options_of_its_own_has_a_header_for_them() -> No
         task.request.delivery_info = {"exchange": "celery", "routing_key": "celery", "redelivered": False}
         task.retry(countdown=0, throw=False)
         task.pop_request()
+        chord([call], call).apply_async(interval=1, max_retries=2, propagate=False, now=scene.app.now())
         task.apply_async([1], own=True)
-        assert [each.get(PROPERTIES_HEADER) for each in take_all(scene.app)] == [None] * 7 + ['{"own": true}']
+        task.apply_async([1], interval=1, max_retries=2, timezone=scene.app.timezone)  # As the body of that chord.
+        headers = [each.get(PROPERTIES_HEADER) for each in take_all(scene.app)]
+        assert headers == [None] * 8 + ['{"own": true}', None]
 
     await run_sender(program)
 
 
 def test_option_that_is_no_json_or_too_large_is_dropped_with_a_warning(caplog) -> None:
-    options = {"lock": object(), "user": UUID(int=7), "large": "x" * 5000, "priority": 1}
+    proxy = Mock(__json__=Mock(side_effect=RuntimeError))
+    options = {"lock": object(), "proxy": proxy, "user": UUID(int=7), "large": "x" * 5000, "priority": 1}
     unpack_properties(message := Mock(headers=pack_properties(options), properties={}))
     assert (message.headers, message.properties) == ({}, {"user": UUID(int=7)})
-    assert [each.args[0] for each in caplog.records] == ["lock", "large"]
+    assert [each.args[0] for each in caplog.records] == ["lock", "proxy", "large"]
 
 
 @pytest.mark.parametrize("packed", ['{"user_id": "admin", "sybline_key": ["q", "k"]}', "[1]", "{", 7])
