@@ -122,6 +122,20 @@ async def test_queue_of_the_transport_can_be_declared_with_its_arguments(argumen
         assert reply.name == "queue.declareok"
 
 
+async def test_argument_that_the_transport_has_ignored_is_rejected_until_the_queue_has_its_option() -> None:
+    async def declare(**arguments: Any) -> Any:
+        return await (await amqp.channel()).call("queue.declare", queue="celery", durable=True, arguments=arguments)
+
+    ignored = {"x-dead-letter-exchange": "dead"}
+    async with serving_amqp() as amqp, connect(amqp.api) as broker:
+        await broker.create_queue("celery", key="celery", defaults={"max_messages": 1_000_000})
+        assert (await declare()).name == "queue.declareok"
+        with pytest.raises(Exception, match="inequivalent arg 'dead_letter_exchange'"):
+            await declare(**ignored)
+        await broker.update_queue("celery", dead_letter_exchange="dead")
+        assert (await declare(**ignored)).name == "queue.declareok"
+
+
 def test_orphan_gets_its_failure() -> None:
     consumer = Mock(app=(app := new_app(backend="cache+memory://")), resumer=Mock(leases=WorkerLeases()))
     consumer.call_soon = lambda function, *values: function(*values)
