@@ -8,8 +8,8 @@ from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
-from sybline.client.amqp_workers.leases import Lease
-from sybline.jobs.endings import Ending, flags_of, with_ending
+from sybline.client.amqp_workers.leases import Lease, send_verdict
+from sybline.jobs.endings import Ending, with_ending
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server
 
 NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
@@ -69,9 +69,9 @@ def set_error_text(message: Any, error: str, ending: Ending) -> None:
     error = with_ending(error, ending)
     if (lease := lease_of(message)) is not None:  # Its verdict may take another connection.
         lease.error = error
-        return
-    arguments = extensions.error_arguments(message.delivery_tag, error, *flags_of(error))
-    message.channel.queue_declare(extensions.ERROR_QUEUE, passive=True, nowait=True, arguments=arguments)
+    else:  # Celery sends the verdict itself.
+        declare = partial(message.channel.queue_declare, passive=True, nowait=True)
+        send_verdict(message.delivery_tag, error, declare, settle=lambda: None)
 
 
 def watch_orphans(channel: Any, on_orphan: Callable[..., object]) -> Callable[[], None]:

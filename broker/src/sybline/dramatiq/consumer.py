@@ -11,12 +11,11 @@ from dramatiq import Consumer
 from dramatiq.errors import ActorNotFound, ConnectionClosed
 from pika.exceptions import AMQPChannelError, AMQPConnectionError
 
-from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
-from sybline.client.amqp_workers.leases import Verdict
+from sybline.client.amqp_workers.leases import Verdict, send_verdict
 from sybline.dramatiq.headers import is_worker_consumer, remaining_age_ms
 from sybline.jobs import unknown_jobs
-from sybline.jobs.endings import Ending, flags_of, with_ending
+from sybline.jobs.endings import Ending, with_ending
 from sybline.jobs.frameworks import DRAMATIQ, field_of
 from sybline.jobs.options import without_key
 from sybline.jobs.pacing import CopyPacer
@@ -115,11 +114,13 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
             log.warning("The connection of the message %s was lost, so it may run again", message.message_id)
 
     def _send(self, message: Any, verdict: Verdict, error: str) -> None:
-        if error and message._tag in self.known_tags:
-            arguments = extensions.error_arguments(message._tag, error, *flags_of(error))
-            self._call_in_loop(
-                partial(self.channel.queue_declare, extensions.ERROR_QUEUE, passive=True, arguments=arguments)
-            )
+        error = error if message._tag in self.known_tags else ""  # The member closes a channel for an unknown tag.
+        send_verdict(message._tag, error, self._declare_in_loop, partial(self._send_frame, message, verdict))
+
+    def _declare_in_loop(self, queue: str, arguments: dict[str, Any]) -> None:
+        self._call_in_loop(partial(self.channel.queue_declare, queue, passive=True, arguments=arguments))
+
+    def _send_frame(self, message: Any, verdict: Verdict) -> None:
         if verdict == "ack":
             self._inner.ack(message)
         elif verdict == "reject":

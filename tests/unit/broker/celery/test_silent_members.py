@@ -17,7 +17,6 @@ from kombu.asynchronous import Hub
 from kombu.exceptions import OperationalError
 
 from sybline.celery import batch
-from sybline.celery.application.connections import WatchedConnection
 from sybline.celery.application.senders import commands  # noqa: F401 - a first import under short limits would keep them
 from sybline.celery.application.workers.resuming import ResumingConsumer
 from sybline.client.amqp_workers import failover as job_failover
@@ -288,22 +287,33 @@ async def test_command_passes_a_silent_member_and_is_stored_once() -> None:
 )
 def test_busy_worker_leaves_only_a_member_that_could_have_been_heard(unread, may_ping, quiet_s, leaves, monkeypatch):
     monkeypatch.setattr(job_failover, "_left_at_s", {})
-    connection = Mock(bytes_recv=0, bytes_sent=0, _heard=(0, 0), _frames_sent=0, _unheard_s=0, _unsent_s=quiet_s)
-    connection._count_unread_bytes.return_value = unread
-    connection.watch = job_failover.SilenceWatch("member", None)
-    connection.watch.worker_limit_s = 5
+    watch, traffic = job_failover.SilenceWatch("member", None), job_failover.Traffic(bytes_unread=unread)
+    watch.worker_limit_s = math.inf
+    watch.check_unread(quiet_s, traffic, may_ping=False)
+    watch.worker_limit_s = 5
     for _ in range(2):
-        WatchedConnection.check_unread(connection, 2, may_ping=may_ping)
+        watch.check_unread(2, traffic, may_ping=may_ping)
     with pytest.raises(ConnectionError) if leaves else nullcontext():
-        WatchedConnection.check_unread(connection, 5, may_ping=may_ping)
+        watch.check_unread(5, traffic, may_ping=may_ping)
 
 
 @pytest.mark.parametrize("may_ping", [True, False])
 def test_worker_with_a_full_socket_writes_to_notice_that_its_member_has_closed_it(may_ping: bool) -> None:
-    connection = Mock(bytes_recv=0, bytes_sent=0, _heard=(0, 0), _frames_sent=0, _unheard_s=0, _unsent_s=0)
-    connection._count_unread_bytes.return_value, connection.watch.worker_limit_s = 1 << 16, 5
-    WatchedConnection.check_unread(connection, 1, may_ping=may_ping)
-    assert connection._inherited.send_heartbeat.called == may_ping
+    watch = job_failover.SilenceWatch("member", ping := Mock())
+    watch.check_unread(1, job_failover.Traffic(bytes_unread=1 << 16), may_ping=may_ping)
+    assert ping.called == may_ping
+
+
+def test_connection_that_only_writes_leaves_ten_seconds_after_its_ping(monkeypatch) -> None:
+    monkeypatch.setattr(job_failover, "_left_at_s", {})
+    monkeypatch.setattr(job_failover, "monotonic", clock := Mock(return_value=0))
+    watch = job_failover.SilenceWatch("member", ping := Mock())
+    for clock.return_value, pings in ((4, 0), (3600, 1), (3609, 1)):
+        watch.poll()
+        assert ping.call_count == pings
+    clock.return_value = 3610
+    with pytest.raises(ConnectionError, match="silent for 10 seconds"):
+        watch.poll()
 
 
 @slow

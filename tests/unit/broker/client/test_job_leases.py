@@ -1,9 +1,10 @@
 """Which deliveries a worker starts after a lost connection, and which verdicts it sends again."""
 
 import socket
+import threading
 import time
 from collections.abc import Callable, Iterator
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -25,6 +26,13 @@ def new_channel() -> Iterator[Callable[[], LeaseChannel]]:
         yield new
     for each in channels:
         each.close_socket()
+
+
+@pytest.fixture
+def thread(monkeypatch) -> Mock:
+    """Stand in for the thread of a resumer, which then does not run."""
+    monkeypatch.setattr(job_resuming, "threading", module := Mock(Lock=threading.Lock, Event=threading.Event))
+    return module.Thread.return_value
 
 
 @pytest.mark.parametrize("ends_after_the_loss", [False, True])
@@ -136,24 +144,45 @@ def test_exiting_worker_waits_only_for_a_member_that_may_still_answer(
 
 
 @pytest.mark.parametrize(("silent_s", "wait_s"), [(5, 10), (40, 1)])
-def test_exiting_worker_counts_its_wait_from_the_last_frame(new_channel, monkeypatch, silent_s, wait_s):
+def test_exiting_worker_counts_its_wait_from_the_last_frame(new_channel, thread, monkeypatch, silent_s, wait_s):
     monkeypatch.setattr(job_resuming, "monotonic", lambda: 100.0)
     resumer = Resumer(read_resume_options(None, None), pytest.fail)
-    resumer._thread = thread = Mock()
     resumer.leases.settled_at_s = 100.0
     resumer.lose(new_channel(), silent_s)
     resumer.close()
     thread.join.assert_called_once_with(wait_s)
 
 
-def test_exiting_worker_waits_for_the_election_after_a_long_outage(new_channel, monkeypatch):
+def test_exiting_worker_waits_for_the_election_after_a_long_outage(new_channel, thread, monkeypatch):
     monkeypatch.setattr(job_resuming, "monotonic", lambda: 100.0)
     resumer = Resumer(read_resume_options(None, None), Mock(side_effect=[ConnectionRefusedError, SystemExit]))
     monkeypatch.setattr(job_resuming, "_PAUSE_S", 0)
-    resumer._thread = thread = Mock()
     resumer.leases.settled_at_s = 100.0
     resumer.lose(new_channel(), silent_s=90)
     with pytest.raises(SystemExit):
         resumer._run()
     resumer.close()
     thread.join.assert_called_once_with(15)
+
+
+@pytest.mark.parametrize("is_closing", [False, True])
+def test_resumer_repeats_a_verdict_after_its_error_text_and_resumes_nothing_once_closed(
+    new_channel, thread, caplog, is_closing
+):
+    connection = Mock(channel=new_channel(), **{"get.return_value": (7, "m:1"), "declare.side_effect": [1, 0, 0]})
+    resumer, lost = Resumer(read_resume_options(None, None), lambda: connection, has_queues=False), new_channel()
+    resumer.leases.settle(resumer.leases.receive(lost, "m:1", lambda *_: None), "reject", "KeyError")
+    resumer.lose(lost)
+    if is_closing:
+        thread.join.side_effect = lambda _: resumer._run()
+    else:
+        resumer._run()
+    resumer.close()
+    resumer.lose(new_channel())
+    assert connection.mock_calls[2:] == [
+        call.declare("amq.sybline.error", arguments={"delivery-tag": 7, "error": "KeyError"}),
+        call.settle(7, "reject"),
+        call.declare("amq.sybline.resume", {"grace": 0, "release": [], "connections": []}),
+        call.close(),
+    ]
+    assert (thread.start.call_count, thread.join.called, "may run again" in caplog.text) == (1, is_closing, False)

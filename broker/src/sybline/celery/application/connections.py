@@ -3,6 +3,7 @@
 import fcntl
 import logging
 import math
+import operator
 import os
 import re
 import sys
@@ -19,16 +20,14 @@ from kombu.exceptions import OperationalError
 from kombu.utils.functional import maybe_list
 from kombu.utils.url import parse_url
 
-from sybline import limits
 from sybline.amqp_codec.extensions import PING_CAPABILITY
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client.amqp_workers import failover as job_failover
-from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, current_send, shortest
+from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, Traffic, current_send, shortest
 from sybline.client.amqp_workers.resuming import new_client_properties, note_refused_login
 from sybline.client.forks import release_descriptor
 from sybline.jobs.support import UnsupportedBrokerError
 
-_UNREAD_BYTES_MAX: Final = 32 << 10  # Half of the first window that Linux gives a peer.
 _UPDATE_SECRET, _UPDATE_SECRET_OK = (10, 70), (10, 71)  # py-amqp lacks these two methods of a connection.
 _TOKEN_POLL_S: Final = 1.0
 _RENEWAL_PAUSE_S: Final = 30.0  # A member rejects overlapping renewals, and a busy worker reads no response.
@@ -188,9 +187,7 @@ class WatchedConnection(Extension):
     _transport: Any
     _loop_timer: Any = None
     _alarm = ""
-    _heard = (0, 0)  # The frames that were read, and the bytes that were not, at the last `check_unread`.
-    _frames_sent = 0
-    _unheard_s = _unsent_s = _next_renewal_s = 0.0
+    _next_renewal_s = 0.0
 
     @cached_property
     def watch(self) -> SilenceWatch:
@@ -213,8 +210,11 @@ class WatchedConnection(Extension):
             return None
         return self._inherited.dispatch_method(method_sig, payload, content)
 
-    def renew_token(self) -> None:
-        """Send the token that a password function returns, if it is new. An expired one would end all leases."""
+    def renew_token(self, submit: Callable[..., object] = operator.call) -> None:
+        """Send the token that a password function returns, if it is new. An expired one would end all leases.
+
+        Another thread than the reader's leaves the write to `submit`, because TLS allows no write during a read.
+        """
         if self.read_token is None or not self.connected or monotonic() < self._next_renewal_s:
             return
         self._next_renewal_s = monotonic() + _TOKEN_POLL_S
@@ -225,6 +225,10 @@ class WatchedConnection(Extension):
             return
         if token and token != self.secret:
             self.secret, self._next_renewal_s = token, monotonic() + _RENEWAL_PAUSE_S
+            submit(self._send_token, token)
+
+    def _send_token(self, token: str) -> None:
+        with suppress(AMQPError, OSError):  # The reader reports a lost connection, and the next login has this token.
             self._inherited.send_method(_UPDATE_SECRET, "Ss", (token, "renewal"))
 
     @property
@@ -310,27 +314,9 @@ class WatchedConnection(Extension):
         return int.from_bytes(fcntl.ioctl(sock, termios.FIONREAD, bytes(4)), sys.byteorder)
 
     def check_unread(self, waited_s: float, *, may_ping: bool) -> None:
-        """Watch the member from another thread, without reading. Raise ConnectionError once it is silent.
-
-        The member sends heartbeats by itself for a while. `may_ping` says that the loop does not use the socket.
-        """
-        before, self._heard = self._heard, (self.bytes_recv, unread := self._count_unread_bytes())
-        self._unsent_s = self._unsent_s + waited_s if self._frames_sent == self.bytes_sent else 0.0
-        self._frames_sent = self.bytes_sent
-        # Silence says nothing about a member that owes no frame, or whose frames may not fit into the socket.
-        owes_frames = may_ping or self._unsent_s < limits.AMQP_UNASKED_HEARTBEATS_S
-        may_be_full = unread >= _UNREAD_BYTES_MAX
-        is_silent = self._heard == before and owes_frames and not may_be_full
-        self._unheard_s = self._unheard_s + waited_s if is_silent else 0.0
-        if self._unheard_s >= (limit_s := self.watch.worker_limit_s):
-            raise self.watch.leave(f"it has been silent for {limit_s:g} seconds")
-        if may_ping and (may_be_full or self._unheard_s >= limit_s / 2):
-            self._inherited.send_heartbeat()
-
-    @property
-    def silent_s(self) -> float:
-        """How long the member has been silent, as the loop or another thread has seen it."""
-        return max(self.watch.silent_s, self._unheard_s)
+        """Watch the member from another thread, without reading. Raise ConnectionError once it is silent."""
+        traffic = Traffic(self.bytes_recv, self._count_unread_bytes(), self.bytes_sent)
+        self.watch.check_unread(waited_s, traffic, may_ping=may_ping)
 
     def lose(self) -> None:
         """Give the connection up, from any thread. The worker's loop then fails, and reconnects."""

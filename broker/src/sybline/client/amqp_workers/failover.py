@@ -6,8 +6,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from time import monotonic, sleep
-from typing import Final, Self
+from typing import Final, NamedTuple, Self
 
+from sybline import limits
 from sybline.errors import name_alarm_limit
 from sybline.util.durations import to_seconds
 
@@ -20,6 +21,7 @@ WORKER_TICK_S: Final = 1.0
 SPARE_CONNECTS: Final = 2  # So many connects of a send may time out without using up one of its retries.
 OUTAGE_S: Final = 300.0  # A send that continues a job reconnects for this long, because its error would fail that job.
 _RECONNECT_PAUSE_S: Final = 2.0
+_UNREAD_BYTES_MAX: Final = 32 << 10  # Half of the first window that Linux gives a peer.
 _left_at_s: dict[str, float] = {}  # When this process last gave up on each of its configured addresses.
 log = logging.getLogger(__name__)
 
@@ -124,10 +126,19 @@ def _try_each[T](
                 raise
 
 
-class SilenceWatch:
-    """Decides when a connection has waited too long.
+class Traffic(NamedTuple):
+    """What a thread can see of a connection that it does not read."""
 
-    It counts only the time in which the process was reading. So a blocked or overloaded client blames no member.
+    frames_read: int = 0
+    bytes_unread: int = 0
+    frames_sent: int = 0
+
+
+class SilenceWatch:
+    """Holds all times of a connection's silence, and decides when to ping its member and when to leave it.
+
+    It counts only the time in which the process could have heard the member, so a blocked or overloaded client blames
+    none. The thread that reads the connection calls `check` or `poll`. Another one may call `check_unread`.
     """
 
     def __init__(self, address: str, ping: Callable[[], object] | None) -> None:
@@ -136,7 +147,13 @@ class SilenceWatch:
         self.is_blocked = False  # The member has announced an alarm.
         self.worker_limit_s = WORKER_SILENCE_S  # It applies while no send waits.
         self.alarm = ""
+        self._traffic, self._unheard_s, self._unsent_s = Traffic(), 0.0, 0.0  # Only `check_unread` changes these.
         self.on_response()
+
+    @property
+    def silent_s(self) -> float:
+        """How long the member has been silent. Both threads count the same seconds, so their counts do not add up."""
+        return max(self._waited_s, self._unheard_s)
 
     def on_blocked(self, reason: str | None) -> None:
         """Note an alarm, or None. A member also sends the latter while a message is arriving over a slow link."""
@@ -147,7 +164,7 @@ class SilenceWatch:
 
     def on_frame(self) -> None:
         """Note that the member is alive."""
-        self._heard_at_s, self.silent_s = monotonic(), 0.0
+        self._heard_at_s, self._waited_s = monotonic(), 0.0
         self._pinged_at_s: float | None = None
 
     def on_response(self) -> None:
@@ -163,30 +180,49 @@ class SilenceWatch:
             SendTimeoutError: the caller must drop it too, because a late response would reach the next call.
         """
         waited_s = min(waited_s, WORKER_TICK_S)
-        self.silent_s += waited_s
+        self._waited_s += waited_s
         self._unanswered_s = 0.0 if send is None or self.is_blocked else self._unanswered_s + waited_s
         may_leave_early = (send is not None or is_expendable) and not self.is_blocked
         is_repeated = may_leave_early and left_at_s(self.address) > self._heard_at_s
-        if is_repeated and self._pinged_at_s is not None and self.silent_s >= REPEATED_SILENCE_S:
+        if is_repeated and self._pinged_at_s is not None and self._waited_s >= REPEATED_SILENCE_S:
             raise ConnectionError(f"the broker at {self.address} is still silent")
         limit_s = self.worker_limit_s if send is None else send.limit_s(SENDER_SILENCE_S)
-        if self._pinged_at_s is not None and self.silent_s >= limit_s:
-            raise self.leave(f"it has been silent for {limit_s:g} seconds")
+        if self._pinged_at_s is not None:
+            self._leave_if_silent(self._waited_s, limit_s)
         if send is not None:
             if self._unanswered_s >= min(RESPONSE_S, 0.8 * send.timeout_s):  # A later send must not start here again.
                 raise self.leave(f"it has not responded for {self._unanswered_s:.0f} seconds")
             send.alarm = self.alarm
             send.remaining_s()
-        if is_repeated or self.silent_s >= limit_s / 3:
+        if is_repeated or self._waited_s >= limit_s / 3:
             self._ping_once()
 
     def poll(self) -> None:
         """Check a connection that only writes, such as one for results, after reading all that has arrived."""
-        now_s = monotonic()
-        if self._pinged_at_s is not None and now_s - self._pinged_at_s >= RESPONSE_S:
-            raise self.leave(f"it has not answered a ping for {RESPONSE_S:g} seconds")
-        if now_s - self._heard_at_s >= WORKER_SILENCE_S / 3:
+        if self._pinged_at_s is not None:
+            self._leave_if_silent(monotonic() - self._pinged_at_s, RESPONSE_S)
+        elif monotonic() - self._heard_at_s >= WORKER_SILENCE_S / 3:
             self._ping_once()
+
+    def check_unread(self, waited_s: float, traffic: Traffic, *, may_ping: bool) -> None:
+        """Count a wait of a thread that does not read. `may_ping` says that no other thread uses the socket now.
+
+        The member of a resumable connection sends heartbeats unasked, for a while after each frame that it gets.
+        """
+        before, self._traffic = self._traffic, traffic
+        self._unsent_s = self._unsent_s + waited_s if traffic.frames_sent == before.frames_sent else 0.0
+        has_heard = (traffic.frames_read, traffic.bytes_unread) != (before.frames_read, before.bytes_unread)
+        # Silence says nothing about a member that owes no frame, or whose frames may not fit into the socket.
+        owes_frames = may_ping or self._unsent_s < limits.AMQP_UNASKED_HEARTBEATS_S
+        may_be_full = traffic.bytes_unread >= _UNREAD_BYTES_MAX
+        self._unheard_s = 0.0 if has_heard or may_be_full or not owes_frames else self._unheard_s + waited_s
+        self._leave_if_silent(self._unheard_s, self.worker_limit_s)
+        if self._ping is not None and may_ping and (may_be_full or self._unheard_s >= self.worker_limit_s / 2):
+            self._ping()
+
+    def _leave_if_silent(self, silent_s: float, limit_s: float) -> None:
+        if silent_s >= limit_s:
+            raise self.leave(f"it has been silent for {limit_s:g} seconds")
 
     def _ping_once(self) -> None:
         if self._ping is not None and self._pinged_at_s is None:

@@ -10,7 +10,8 @@ from contextlib import suppress
 from time import monotonic
 from typing import Any, Final, Literal
 
-from sybline.amqp_codec.extensions import RECEIPT_HEADER, RESUME_CAPABILITY
+from sybline.amqp_codec.extensions import ERROR_QUEUE, RECEIPT_HEADER, RESUME_CAPABILITY, error_arguments
+from sybline.jobs.endings import flags_of
 from sybline.jobs.orphans import CAUSE_HEADER
 
 # "release" requeues a message that the worker has not started, without a failed attempt.
@@ -19,6 +20,16 @@ type Settle = Callable[[Verdict, str], object]  # Sends the verdict of one deliv
 # No frame confirms an ack, so a channel remembers this many, or twice as many as the worker has ever had unacked.
 _RECENT_MIN: Final = 1_000
 _UNCONFIRMED_PER_RECENT: Final = 10  # The worker remembers those of about this many lost channels.
+
+
+def send_verdict(tag: int, error: str, declare: Callable[..., object], settle: Callable[[], object]) -> None:
+    """Send the error text of a delivery, if it has one, and then call `settle` for its ack, nack or reject.
+
+    Those frames have no field for a text, so it travels in the `arguments` of a passive `declare` on their channel.
+    """
+    if error:
+        declare(ERROR_QUEUE, arguments=error_arguments(tag, error, *flags_of(error)))
+    settle()
 
 
 class Lease:

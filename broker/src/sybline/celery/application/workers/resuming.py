@@ -19,9 +19,8 @@ from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.channels import lease_of
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client.amqp_workers.failover import Send, raise_if_stopping
-from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict, WorkerLeases
+from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict, WorkerLeases, send_verdict
 from sybline.client.amqp_workers.resuming import RefusedError, ResumeOptions, Resumer
-from sybline.jobs.endings import flags_of
 
 log = logging.getLogger(__name__)
 
@@ -80,7 +79,7 @@ class ResumingConsumer(StoppingConsumer):
             connection, channel = self.connection.connection, extend(self.task_consumer.channel, _ResumableChannel)
             channel.leases, channel.by_tag = self.resumer.leases, {}
             channel.leased = LeaseChannel(connection.client_properties, connection.sock.fileno())
-            connection.on_lost = lambda: self.resumer.lose(channel.leased, connection.silent_s)
+            connection.on_lost = lambda: self.resumer.lose(channel.leased, connection.watch.silent_s)
             connection.watch.worker_limit_s = self.resumer.silence_s
             self._resumable = channel
             self.keepalive.start()
@@ -175,10 +174,8 @@ class _ResumableChannel(Extension):
         try:
             if verdict == "release":
                 declare(extensions.RESUME_QUEUE, arguments={"release": [tag]})
-                return
-            if error:
-                declare(extensions.ERROR_QUEUE, arguments=extensions.error_arguments(tag, error, *flags_of(error)))
-            _settle(self._inherited, tag, verdict)
+            else:
+                send_verdict(tag, error, declare, partial(_settle, self._inherited, tag, verdict))
         except AMQPError, OSError:  # The verdict is sent again on another connection.
             if connection is not None:
                 connection.lose()
