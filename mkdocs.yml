@@ -33,7 +33,7 @@ plugins:
           options:
             heading_level: 3
             inherited_members: true
-            filters: ["!^_", "!^(wait_for_room|put|publish_checked|keep_error|look_up|give_back|leave_block|facts|may_retry|retry_limit)$"]  # internals, aliases
+            filters: ["!^_", "!^(wait_for_room|put|publish_checked|keep_error)$"]  # internals
             members_order: source
             show_root_heading: true
             show_signature_annotations: true
@@ -180,10 +180,8 @@ nav:
       - Figures and names:
           - reference/limits.md
           - performance.md
-          - aliases.md
           - glossary.md
       - Releases:
-          - operations/earlier-releases.md
           - releases/0.12.0.md
           - releases/0.11.0.md
           - releases/0.10.0.md

@@ -13,9 +13,17 @@ adr/0054-slow-disks.md:
   context: adr/0013-commands-gather-while-the-loop-is-busy.md
   decision: adr/0013-commands-gather-while-the-loop-is-busy.md
   not-chosen: adr/0013-commands-gather-while-the-loop-is-busy.md
+aliases.md:
+  "": releases/0.12.0.md#upgrade-steps
+  aliases: releases/0.12.0.md#upgrade-steps
+  python-client-and-celery: releases/0.12.0.md#python-client
+  queue-options: reference/definitions.md#file-format
+  commands: releases/0.12.0.md#scripts-and-other-clients
+  variables-of-the-original-sybline: clients/migration.md#variables-of-the-original-sybline
 amqp.md:
   headers-across-protocols: reference/amqp.md#headers-across-protocols
 celery.md:
+  using-sybline: reference/celery.md#tasks-from-sybline
   debouncing: unique-jobs.md#debouncing
   differences-from-rabbitmq: reference/celery.md#tasks-from-sybline
   sending-tasks: reference/celery.md#tasks-from-sybline
@@ -30,7 +38,7 @@ clients.md:
 comparison.md:
   comparison-with-rabbitmq-and-jetstream: comparison.md#message-brokers
 configuration.md:
-  variables-of-the-original-sybline: aliases.md#variables-of-the-original-sybline
+  variables-of-the-original-sybline: clients/migration.md#variables-of-the-original-sybline
 console.md:
   architecture: reference/console.md#architecture
 consuming.md:
@@ -102,7 +110,26 @@ operations/damaged-log.md:
   mirrors: reference/storage.md#mirrors
   the-last-write: reference/storage.md#the-last-write
 operations/earlier-releases.md:
+  "": operations/upgrade.md#from-an-earlier-release
   features-of-each-release: operations/upgrade.md#mixed-releases
+  while-a-member-runs-0100-or-earlier: operations/upgrade.md#from-an-earlier-release
+  while-a-member-runs-090-or-earlier: operations/upgrade.md#from-an-earlier-release
+  while-a-member-runs-080-or-earlier: operations/upgrade.md#from-an-earlier-release
+  schedulers-beside-release-080: operations/upgrade.md#data-of-earlier-releases
+  while-a-member-runs-070-or-earlier: operations/upgrade.md#from-an-earlier-release
+  while-a-member-runs-060-or-earlier: operations/upgrade.md#from-an-earlier-release
+  while-a-member-runs-050-or-earlier: operations/upgrade.md#from-an-earlier-release
+  holding-the-state-version: operations/upgrade.md#keeping-a-way-back
+  while-a-member-runs-040-or-earlier: operations/upgrade.md#from-an-earlier-release
+  while-a-member-runs-030-or-earlier: operations/upgrade.md#from-an-earlier-release
+  clients-of-earlier-releases: stability.md#the-floor
+  operators-of-earlier-releases: reference/operator.md#going-back-on-purpose
+  breaks-in-090: releases/0.9.0.md#breaks
+  breaks-in-0100: releases/0.10.0.md#breaks
+  users-of-release-040: operations/upgrade.md#data-of-earlier-releases
+  policies-of-release-040: operations/upgrade.md#data-of-earlier-releases
+  repairing-queues-of-an-earlier-import: operations/upgrade.md#data-of-earlier-releases
+  old-names-of-limits: reference/definitions.md#file-format
 operations/failover.md:
   how-long-planned-changes-take: operations/upgrade.md
 operations/install.md:
@@ -148,13 +175,26 @@ queues.md:
   durations-and-names: reference/queues.md#durations-and-names
   types-and-arguments: reference/queues.md#types-and-arguments
 rabbitmq-import.md:
-  repairing-queues-of-an-earlier-import: operations/earlier-releases.md#repairing-queues-of-an-earlier-import
+  repairing-queues-of-an-earlier-import: operations/upgrade.md#data-of-earlier-releases
   importing-over-http: reference/definitions.md#importing-over-http
   exporting: reference/definitions.md#exporting
   the-management-api: reference/definitions.md#importing-over-http
 rabbitmq-tools.md:
   tested-versions: management-api.md#tested-tools
+reference/celery.md:
+  celery-over-sybline: reference/celery.md#tasks-from-sybline
+  settings: reference/celery.md#tasks-from-sybline
+  sending-tasks: reference/celery.md#tasks-from-sybline
+  delivery-guarantees: reference/celery.md#tasks-from-sybline
+  countdown-and-eta: reference/celery.md#tasks-from-sybline
+  priorities: reference/celery.md#tasks-from-sybline
+  expiry: reference/celery.md#tasks-from-sybline
+  topic-exchanges: reference/celery.md#tasks-from-sybline
+  temporary-queues: reference/celery.md#tasks-from-sybline
+  differences-from-rabbitmq: reference/celery.md#tasks-from-sybline
 reference/commands.md:
+  sybline-backup-create: reference/commands.md#sybline-backup
+  sybline-queues-set-limits: reference/commands.md#sybline-queues-update
   profiles: reference/commands.md#sybline-login
 reference/flow-control.md:
   exceptions: reference/flow-control.md#overrides
@@ -175,7 +215,7 @@ reference/original.md:
   certificates: clients/migration.md#certificates
   differences: clients/migration.md#differences
 reference/schedules.md:
-  beside-release-080: operations/earlier-releases.md#schedulers-beside-release-080
+  beside-release-080: operations/upgrade.md#data-of-earlier-releases
 reference/settings.md:
   ports-of-development-clusters: reference/commands.md#sybline-dev
 reference/tracing.md:
@@ -207,8 +247,8 @@ sizing.md:
   connections: reference/limits.md#connections
   large-messages: reference/limits.md#large-messages
 stability.md:
-  breaks-in-090: operations/earlier-releases.md#breaks-in-090
-  breaks-in-0100: operations/earlier-releases.md#breaks-in-0100
+  breaks-in-090: stability.md#your-programs-keep-working
+  breaks-in-0100: stability.md#your-programs-keep-working
 streams.md:
   size: performance.md#size
   speed: performance.md#speed

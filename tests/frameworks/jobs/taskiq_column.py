@@ -2,15 +2,10 @@
 
 from pathlib import Path
 
-from tests.support.cluster import ROOT
 from tests.support.job_apps import serving_jobs
-from tests.support.transcripts import read_blocks
 
 
 async def test_unique_task_has_a_tenant_and_keeps_its_retries(tmp_path: Path) -> None:
-    blocks = read_blocks(ROOT / "docs/operations/earlier-releases.md")
-    [middleware] = (each for each in blocks if each.title == "keep_retries.py")
-    (tmp_path / middleware.title).write_text(middleware.text)
     async with serving_jobs(tmp_path, "taskiq_app") as (app, broker, _):
         await app.run("import asyncio; asyncio.run(send())")
         await broker.update_group("taskiq", "acme", paused=True)

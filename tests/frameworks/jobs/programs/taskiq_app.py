@@ -1,13 +1,12 @@
-"""A taskiq application with the manual's middleware."""
+"""A taskiq application with a unique task that retries."""
 
 import os
 
 from job_notes import note
-from keep_retries import KeepRetries
 from taskiq import SimpleRetryMiddleware
 from taskiq_aio_pika import AioPikaBroker
 
-broker = AioPikaBroker(os.environ["BROKER_URL"]).with_middlewares(SimpleRetryMiddleware(), KeepRetries())
+broker = AioPikaBroker(os.environ["BROKER_URL"]).with_middlewares(SimpleRetryMiddleware())
 LABELS = {"x-sybline-group": "acme", "x-deduplication-header": "sync", "x-unique-until": "ack"}
 
 

@@ -509,7 +509,7 @@ def test_grpc_shared_address_defaults_to_true_in_kubernetes() -> None:
 
 
 def test_every_variable_of_earlier_versions_is_documented() -> None:
-    document = (ROOT / "docs/aliases.md").read_text(encoding="utf-8")
+    document = (ROOT / "docs/clients/migration.md").read_text(encoding="utf-8")
     table = document[document.index("## Variables of the original Sybline") :]
     assert [name for name in sorted(NAMES) if f"`{name}`" not in table] == []
 
