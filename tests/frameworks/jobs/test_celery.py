@@ -270,14 +270,17 @@ async def test_malformed_messages_become_dead_letters(local: Application, amqp: 
             (body, task | {field: wrong})
             for field, wrong in (
                 *(("task", []), ("id", []), ("eta", 5), ("expires", "soon"), ("compression", "gzip")),
-                *(("timelimit", 5), ("timelimit", ["a", "b"]), ("stamped_headers", 5), ("stamps", 5)),
+                *(("timelimit", 5), ("timelimit", [1, 2, 3]), ("stamped_headers", 5), ("stamps", 5)),
             )
         ),
     ]
+    text_limits = task | {"timelimit": ["a", "b"]}  # Only a pool that enforces them fails.
+    malformed += [(body, text_limits)] if pool == "prefork" else []
+    valid = [["valid"], {}, None], task if pool == "prefork" else text_limits
     worker = local.start_worker("one", "-P", pool, "-c", "1", "--without-mingle")
     await local.is_ready("one")
     channel = await amqp.channel()
-    for content, headers in [*malformed, ([["valid"], {}, None], task)]:
+    for content, headers in [*malformed, valid]:
         encoded = json.dumps(content).encode()
         channel.publish("celery", encoded, headers=headers, content_type="application/json", content_encoding="utf-8")
     await local.did({"work valid"})

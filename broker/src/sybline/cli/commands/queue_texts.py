@@ -177,8 +177,7 @@ def _describe_options(options: QueueOptions) -> str:
         if limit := policy.get(f"{prefix}rate_limit"):
             policy[f"{prefix}rate_limit"] = Rate.of(limit, policy.pop(f"{prefix}rate_period_ms", 0))
     return ", ".join(
-        each.flag.removeprefix("--")
-        + ("" if policy[each.name] is True else f" {each.format_value(policy[each.name])}")
+        each.flag.removeprefix("--") + ("" if policy[each.name] is True else f" {each.format_value(policy[each.name])}")
         for each in FEATURE_FIELDS
         if each.name in policy
     )

@@ -23,7 +23,7 @@ from sybline.celery.application.workers.resuming import ResumingConsumer
 from sybline.celery.application.workers.slots import Slots, reduces_prefetch
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.envelope import remaining_delay_ms, unwrap_envelope
-from sybline.celery.messages import unpack_properties
+from sybline.celery.messages import MALFORMED, unpack_properties
 from sybline.celery.mixins import extend, with_mixin
 from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
@@ -129,7 +129,12 @@ class JobConsumer(ResumingConsumer):
 
         def handle_as_current(message: Any) -> None:
             current_consumer.set(self)  # Any greenlet that waits for the connection may get a delivery.
-            handle(message)
+            try:
+                handle(message)
+            except MALFORMED as error:  # In Celery it ends the worker, and its redelivery ends the next one.
+                if message.acknowledged:
+                    raise
+                self.on_invalid_task(None, message, error)
 
         def receive(message: Any) -> None:
             unpack_properties(message)

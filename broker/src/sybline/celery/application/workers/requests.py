@@ -5,12 +5,14 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
+from numbers import Number
 from typing import Any, Final
 
 from billiard.einfo import ExceptionWithTraceback
 from billiard.pool import MaybeEncodingError
 from celery import VERSION, signals
-from celery.exceptions import Ignore, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
+from celery.concurrency import solo, thread
+from celery.exceptions import Ignore, InvalidTaskError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.serialization import UnpickleableExceptionWrapper
 from celery.worker import state
 
@@ -30,6 +32,22 @@ _LOST: Final = (WorkerLostError, SystemExit, KeyboardInterrupt)
 _NEVER_EXPECTED: Final = (*_LOST, TimeLimitExceeded, MemoryError, MaybeEncodingError, Reject)  # Whatever `throws` has.
 # The `JobConsumer` that has received the message. Tests may run several workers in one process.
 current_consumer: Final[ContextVar[Any]] = ContextVar("current_consumer")
+
+
+def _check_late_fields(headers: dict[str, Any], payload: Any, pool: object) -> None:
+    """Raise InvalidTaskError for what Celery reads only after the task has a slot, which an error would never free."""
+    if isinstance(payload, list) and not isinstance(payload[2], dict | None):  # In protocol 1 it is a dict.
+        raise InvalidTaskError("the body of a task must be [args, kwargs, embed], and embed a mapping")
+    match headers.get("timelimit") or (None, None):
+        case [None | Number(), None | Number()]:
+            pass
+        case [_, _] if isinstance(pool, solo.TaskPool | thread.TaskPool):  # They ignore time limits.
+            pass
+        case _:
+            raise InvalidTaskError("timelimit must be a pair of time limits, each a number or None")
+    stamped, stamps = headers.get("stamped_headers") or [], headers.get("stamps") or {}
+    if not (isinstance(stamps, dict) and isinstance(stamped, list) and all(isinstance(each, str) for each in stamped)):
+        raise InvalidTaskError("stamped_headers must be a list of names, and stamps a mapping")
 
 
 class JobRequest(Extension):
@@ -54,6 +72,7 @@ class JobRequest(Extension):
         if ETA_HEADER in self.request_dict and not self.request_dict.get("eta"):
             self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
         self._job_consumer = current_consumer.get()
+        _check_late_fields(self.request_dict, self.message.payload, self._job_consumer.pool)
         self._job_queue = self._job_consumer.job_queue_of(self.message)
         if (lease := lease_of(self.message)) is not None:
             lease.job = self
