@@ -50,7 +50,7 @@ def test_broker_class_names_are_unique() -> None:
     """The client package is exempt, because it has its own public namespace."""
     places: dict[str, list[str]] = {}
     for path in tracked("broker/src/sybline/*.py"):
-        if path.parent.name not in ("v1", "client"):
+        if path.relative_to(ROOT / "broker/src/sybline").parts[0] not in ("v1", "client"):
             for name in re.findall(r"\nclass ([^\W_]\w*)[(:]", "\n" + path.read_text(encoding="utf-8")):
                 places.setdefault(name, []).append(str(path.relative_to(ROOT)))
     assert {name: found for name, found in places.items() if len(found) > 1} == {}
@@ -192,8 +192,9 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/client/job_views/operations.py",  # It notes a denied place, and raises the rest.
         "broker/src/sybline/celery/beat/runner.py",  # It logs the error of one entry, and retries.
         "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of a batch, and sends the rest singly.
-        "broker/src/sybline/celery/beat/record.py",  # It looks at the error of either transport, and raises it.
-        "broker/src/sybline/celery/beat/own_tick.py",  # Likewise.
+        "broker/src/sybline/celery/beat/own_tick.py",  # It looks at the error, and raises it.
+        "broker/src/sybline/celery/messages.py",  # It drops an option that it cannot encode, with a warning.
+        "broker/src/sybline/celery/application/connections.py",  # It logs the error of the function in broker_password.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.
         "broker/src/sybline/celery/application/workers/background.py",  # It logs the error of a backend or a hook.
         "broker/src/sybline/celery/application/senders/batches.py",  # It completes its report, and raises again.

@@ -94,15 +94,16 @@ def test_pod_is_deleted_if_the_disruption_budget_denies_eviction_in_a_healthy_cl
     assert stub.asked == [EVICTION, LOOK, DELETION]
 
 
-@pytest.mark.parametrize(("code", "http_status"), [(403, 403), (500, 500), (500, 201)])
-def test_pod_is_deleted_if_its_eviction_fails_with_403_or_500(stub: ApiStub, code: int, http_status: int) -> None:
-    refuse(stub, code, http_status=http_status)
+@pytest.mark.parametrize("http_status", [500, 201])
+def test_pod_is_deleted_if_a_second_budget_prevents_its_eviction(stub: ApiStub, http_status: int) -> None:
+    refuse(stub, 500, http_status=http_status)
     assert restart(stub, cluster(3))
     assert stub.asked == [EVICTION, DELETION]
 
 
-def test_an_eviction_with_an_unknown_result_is_not_followed_by_a_deletion(stub: ApiStub) -> None:
-    refuse(stub, 504)
+@pytest.mark.parametrize("code", [403, 504])
+def test_an_eviction_that_is_denied_or_has_no_result_is_not_followed_by_a_deletion(stub: ApiStub, code: int) -> None:
+    refuse(stub, code)
     with pytest.raises(ApiError):
         restart(stub, cluster(3))
     assert stub.asked == [EVICTION]

@@ -5,6 +5,7 @@ support modules that build a broker from private parts are today's. Further argu
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from pathlib import Path
 from tests.support import releases
 from tests.support.id_lists import read_list
 from tests.support.repository import ROOT
-from tests.upgrades.released.exceptions import WARNINGS
+from tests.upgrades.released.exceptions import FILES, RENAMED, WARNINGS
 from tests.upgrades.released.private_names import find_private_imports, follow_moves
 
 PUBLIC = "tests/upgrades/released/public.txt"
@@ -30,8 +31,13 @@ def check_out(commit: str) -> Path:
         shutil.rmtree(tree / name)
     for name in ("broker", "operator", ".venv", ".venv-tools"):
         (tree / name).symlink_to(ROOT / name)
+    for name in FILES:
+        (tree / "tests" / name).unlink()
     for path in (tree / "tests").rglob("*.py"):
-        path.write_text(follow_moves(path.read_text()))
+        source = follow_moves(path.read_text())
+        for old_name, new_name in RENAMED.items():
+            source = re.sub(old_name, new_name, source)
+        path.write_text(source)
     for path in (ROOT / "tests/support").glob("*.py"):
         if not (old := tree / path.relative_to(ROOT)).exists() or find_private_imports(old.read_text()):
             old.write_text(path.read_text())

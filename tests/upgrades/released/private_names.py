@@ -8,8 +8,6 @@ from tests.support.repository import ROOT
 PUBLIC_MODULES = re.findall(r"^\| `(sybline.*?)`", (ROOT / "docs/stability.md").read_text(), re.MULTILINE)
 # Private modules and names that the tests of the last release import, and where they are now.
 MOVED = {
-    # It is gone. Without a stand-in, no test of its file could run.
-    "sybline.celery.transport.worker.check_versions": "builtins.NotImplemented",
     "sybline.client.access": "sybline.client.connections.access",
     "sybline.client.channels": "sybline.client.connections.channels",
     "sybline.client.connection": "sybline.client.connections.connection",
@@ -30,7 +28,6 @@ MOVED = {
     "sybline.client.handlers": "sybline.client.consuming.handlers",
     "sybline.client.message": "sybline.client.consuming.message",
     "sybline.client.prefetch": "sybline.client.consuming.prefetch",
-    "sybline.client.slots": "sybline.client.consuming.slots",
     "sybline.client.subscription": "sybline.client.consuming.subscription",
     "sybline.client.job_queues": "sybline.client.job_views.queues",
     "sybline.client.job_failover": "sybline.client.amqp_workers.failover",
@@ -52,6 +49,8 @@ MOVED = {
     "sybline.celery.application.resuming": "sybline.celery.application.workers.resuming",
     "sybline.celery.application.unknown_tasks": "sybline.celery.application.workers.unknown_tasks",
 }
+# Those that are gone. Without a stand-in, no test of a file that imports one could run.
+GONE = ("sybline.celery.transport.", "sybline.celery.links.", "sybline.client.errors.make_rpc_error")
 
 
 def find_private_imports(source: str) -> set[str]:
@@ -71,17 +70,21 @@ def _is_module(name: str) -> bool:
     return path.is_dir() or path.with_suffix(".py").exists()
 
 
+def _locate(name: str) -> str:
+    return "unittest.mock.Mock" if name.startswith(GONE) else MOVED.get(name, name)
+
+
 def follow_moves(source: str) -> str:
     """Return a file with the current places of what it imports. Its other lines, and their numbers, stay."""
 
     def rewrite(statement: re.Match[str]) -> str:
-        module, names = statement[1], statement[2].split(", ")
-        places = [MOVED.get(f"{module}.{name}", f"{module}.{name}").rpartition(".") for name in names]
-        return "; ".join(
-            f"from {new} import {own} as {name}" for name, (new, _, own) in zip(names, places, strict=True)
-        )
+        imports = []
+        for words in map(str.split, statement[2].split(", ")):
+            module, _, name = _locate(f"{statement[1]}.{words[0]}").rpartition(".")
+            imports.append(f"from {module} import {name} as {words[-1]}")
+        return "; ".join(imports)
 
-    source = re.sub(r"from (sybline[\w.]*) import (\w+(?:, \w+)*)$", rewrite, source, flags=re.MULTILINE)
+    source = re.sub(r"from (sybline[\w.]*) import ([\w, ]+)$", rewrite, source, flags=re.MULTILINE)
     for old, new in MOVED.items():
         source = re.sub(rf"\b{re.escape(old)}\b", new, source)
     return source

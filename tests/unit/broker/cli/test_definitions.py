@@ -178,7 +178,10 @@ async def test_a_user_without_all_permissions_for_a_file_changes_nothing_but_may
         ("queues: {q: {messages: 0}}", "queues: q: max_messages must be at least 1"),
         ("queues:\n  q:\n    bytes: 12:30", "line 3: queues: q: bytes: '12:30' is not a whole number"),
         ("queues: {q: {bytes: '5.5'}}", "'5.5' is not a whole number, or a size such as 10GiB"),
-        ('{"roles": {"r": {"Ack":\n{"allow": [null]}}}}', "line 2: roles: r: Ack: allow: must be text; put it in quotes"),
+        (
+            '{"roles": {"r": {"Ack":\n{"allow": [null]}}}}',
+            "line 2: roles: r: Ack: allow: must be text; put it in quotes",
+        ),
         ("roles:\n r:\n  Ack:\n   deny: [a]\n   deny: [b]", "line 4: the key 'deny' is given twice, again in line 5"),
         (
             "queues: {q: {dead_letters: true}, q-dlq: {deliveries: 3}}",
