@@ -1,8 +1,8 @@
 """Where this program may differ from the last release, and why.
 
 A behaviour may change if the old one was wrong, lost or doubled a job, or leaked data or permissions, or if users gain
-and the release notes have the upgrade step. A test may also be left out because it examines a private name or a text for people, has a race of its own,
-starts an older release, or depends on the Python or the libraries of its time.
+and the release notes have the upgrade step. A test may also be left out because it examines a private name or a
+text for people, has a race of its own, starts an older release, or depends on the Python or the libraries of its time.
 """
 
 OLDER = "It starts a release before 0.11.0, whose programs need not work any longer."

@@ -5,7 +5,6 @@ import pytest
 from sybline import limits
 from sybline.amqp import connection
 from sybline.amqp.context import Client
-from sybline.amqp_codec.frames import PROTOCOL_HEADER
 from sybline.state_machine import versions
 from sybline.state_machine.commands import DeclareQueue, DeleteQueue
 from tests.interop.amqp_suites.differential import frames
@@ -219,7 +218,7 @@ async def test_per_consumer_prefetch_clears_the_channel_prefetch(member: Amqp) -
 async def test_greeting_lists_all_capabilities_while_the_state_is_still_replaying() -> None:
     async with serving_amqp(version=versions.DELIVERY_FEATURES) as amqp:
         client = await amqp.dial()
-        client.write(PROTOCOL_HEADER)
+        client.write(b"AMQP\x00\x00\x09\x01")
         capabilities = (await client.control.receive())["server_properties"]["capabilities"]
     assert all(capabilities.values())
     assert capabilities.keys() >= {"sybline.jobs", "sybline.job-history", "sybline.key-expiry", "x-sybline-sequence"}

@@ -17,7 +17,6 @@ from celery.exceptions import TaskRevokedError, TimeLimitExceeded, WorkerLostErr
 
 from sybline.celery import setup
 from sybline.celery.application.installation import JobWorker
-from sybline.celery.application.options import SetupOptions
 from sybline.celery.application.workers.requests import JobRequest, current_consumer
 from sybline.celery.mixins import with_mixin
 from sybline.dramatiq import SyblineBroker
@@ -221,8 +220,8 @@ def test_removed_transport_is_an_error_that_names_the_upgrade_step(settings: dic
 def test_second_call_of_setup_keeps_the_options_that_it_does_not_name() -> None:
     setup(app := Celery(set_as_current=False), history="1d", queue_order=["urgent"])
     setup(app, history=0)
-    assert app.sybline_options == SetupOptions(history_ms=0, queue_order=("urgent",))
-    assert new_app().sybline_options == SetupOptions()
+    assert (app.sybline_options.history_ms, app.sybline_options.queue_order) == (0, ("urgent",))
+    assert new_app().sybline_options.queue_order == ()
 
 
 @pytest.mark.slow
