@@ -1,6 +1,6 @@
 """The part of `make check` that holds new functions to a McCabe complexity of 10.
 
-Only those of release 0.7.0 are exempt, in their file and class. So no exemption can be added.
+Only those of release 0.7.0 are exempt, in a file and class of the same name. So no exemption can be added.
 """
 
 import ast

@@ -1,7 +1,7 @@
 """The files of this repository."""
 
 import subprocess
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -12,12 +12,13 @@ def tracked(*patterns: str) -> list[Path]:
 
 
 def read_earlier(commit: str, path: Path) -> list[str]:
-    """Return the text that a file had in a commit. A test that has changed its folder is found by its name."""
+    """Return the text that a file had in a commit. One that has moved within its package is found by its name."""
     name, files = path.relative_to(ROOT).as_posix(), _git("ls-tree", "-r", "--name-only", commit).splitlines()
     if name in files:
         return [_git("show", f"{commit}:{name}")]
-    namesakes = (each for each in files if each.startswith("tests/") and each.endswith(f"/{path.name}"))
-    return [_git("show", f"{commit}:{each}") for each in namesakes] if name.startswith("tests/") else []
+    package = "tests/" if name.startswith("tests/") else f"{PurePosixPath(name).parent.parent}/"
+    namesakes = (each for each in files if each.startswith(package) and each.endswith(f"/{path.name}"))
+    return [_git("show", f"{commit}:{each}") for each in namesakes]
 
 
 def _git(*arguments: str) -> str:
