@@ -133,11 +133,10 @@ def test_bare_install_has_the_client_and_its_commands(tmp_path, wheel, url, vers
     assert ": false" in install.run("sybline", "members", "list", "--output", "json"), "default values are printed too"
 
 
-@pytest.mark.parametrize(("versions", "scheme"), [("locked", "sybline"), ("lowest", "sybline"), ("lowest", "amqp")])
-def test_celery_runs_a_task(tmp_path, wheel, url, amqp_port, versions, scheme):
-    amqp_url = f"amqp://{ADMIN}:{ADMIN_PASSWORD}@127.0.0.1:{amqp_port}"
+@with_both_versions
+def test_celery_runs_a_task(tmp_path, wheel, url, amqp_port, versions):
     install = Install(tmp_path, wheel, "celery", versions, url)
-    install.environment["BROKER"] = amqp_url if scheme == "amqp" else url
+    install.environment["BROKER"] = f"amqp://{ADMIN}:{ADMIN_PASSWORD}@127.0.0.1:{amqp_port}"
     with install.running("celery", "-A", "use_celery", "worker", "--concurrency=1", "--without-mingle") as worker:
         try:
             assert install.run("python", "use_celery.py") == "5\n"

@@ -1,14 +1,13 @@
-"""A Celery application that imports sybline only over AMQP. As a program, it prints the result of a delayed task."""
+"""A Celery application with `setup`. As a program, it prints the result of a delayed task."""
 
 import os
 
 from celery import Celery
 
-app = Celery("use_celery", broker=os.environ["BROKER"], backend="rpc://")
-if os.environ["BROKER"].startswith("amqp"):
-    import sybline.celery
+import sybline.celery
 
-    sybline.celery.setup(app)
+app = Celery("use_celery", broker=os.environ["BROKER"], backend="rpc://")
+sybline.celery.setup(app)
 
 
 @app.task

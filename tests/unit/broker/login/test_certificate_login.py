@@ -12,6 +12,7 @@ from pika.exceptions import AMQPConnectionError, ConnectionClosedByBroker
 import sybline
 from sybline.cli.main import main
 from sybline.tls.files import TlsFiles
+from tests.support.celery_apps import connected_app, take_headers
 from tests.support.certificates import IDENTITY, Authority, Pair, client_context, write_material
 from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
@@ -81,6 +82,11 @@ async def test_certificate_login_is_opt_in_and_excludes_member_certificates(
         assert [await by_grpc(files, each) for each in (ADMIN_PASSWORD, "wrong")] == [True, False]
         if name_from == "none":
             return
+        with connected_app(f"amqps://127.0.0.1:{cluster[1].amqp_port}") as app:
+            app.conf.broker_use_ssl = {"ca_certs": files.ca, "certfile": files.certificate, "keyfile": files.key}
+            app.conf.broker_login_method = "EXTERNAL"
+            await asyncio.to_thread(app.send_task, "note", task_id="by certificate")
+            assert (await asyncio.to_thread(take_headers, app))["id"] == "by certificate"
         shop = authority.issue(identity="", common_name="The shop")
         assert await logs_in(shop) == {False}
         connection = (
