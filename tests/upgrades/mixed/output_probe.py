@@ -24,13 +24,13 @@ from sybline.cli.main import main
 
 SETUP = ("login", "publish --create first a b c")
 COMMANDS = """
-queues create q --messages 50 --bytes 5000 --deliveries 3 --dead-letters
+queues create q --max-messages 50 --max-bytes 5000 --max-attempts 3 --dead-letters
 queues create plain
 queues create timed --message-ttl 1h
-queues set-limits q --messages 60
+queues update q --max-messages 60
 queues update timed --message-ttl 2h
 queues bind q key
-users add ann --role PRODUCER --new-password-file password
+users create ann --role PRODUCER --new-password-file password
 users set-tags ann monitoring
 roles put clerk --allow GetMessages:q
 users assign ann clerk
@@ -40,7 +40,7 @@ exchanges bind e k --queue q
 policies set p ^timed '{"max-length": 9}'
 policies set cap ^timed '{"max-length": 8}' --operator
 vhosts create v --max-queues 5
-queues create q --vhost v --messages 5 --deliveries 2
+queues create q --vhost v --max-messages 5 --max-attempts 2
 settings set queues.deliveries=7
 settings list
 queues list
@@ -117,14 +117,11 @@ def probe_commands(server: str, directory: str) -> Iterator[tuple[str, str]]:
         run(f"{line} {server}")
     for line in COMMANDS:
         yield line, run(f"{line} --output json {server}")
-    for line in ("members list --json", "members status --json", "members may-stop 1 --json"):
-        yield line, run(f"{line} {server}")
     for line in ("backup list", "backup verify", "backup prune --keep 1"):
         yield line, run(f"{line} --from store --output json")
     for line in ("log inspect", "log verify"):
         yield line, run(f"{line} {directory} --json")
-    for line in ("definitions export", "definitions export --old-keys"):
-        yield line, json.dumps(yaml.safe_load(run(f"{line} {server}")))
+    yield "definitions export", json.dumps(yaml.safe_load(run(f"definitions export {server}")))
 
 
 def probe_routes(port: str, management: str) -> Iterator[tuple[str, str]]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import Callable
 
 import pytest
@@ -12,6 +13,8 @@ from tests.support.releases import THIS, Release, installed
 from tests.upgrades.mixed.released_output import PINNED, probe_keys, wait_for_version
 
 pytestmark = pytest.mark.integration
+# The keys whose removal the release notes name: the old names of limits in exports.
+REMOVED = re.compile(r"\.(queues\.[\w-]+|settings\.queues)\.(messages|bytes|deliveries|exported_limits)\b")
 
 
 async def find_missing(cluster: Cluster, commands: Release) -> dict[str, object]:
@@ -19,10 +22,11 @@ async def find_missing(cluster: Cluster, commands: Release) -> dict[str, object]
     await cluster.start_and_wait()
     await wait_for_version(cluster, versions.KNOWN)
     found, pinned = await asyncio.to_thread(probe_keys, cluster, commands), json.loads(PINNED.read_text())
+    promised = {source: {key for key in keys.split() if not REMOVED.search(key)} for source, keys in pinned.items()}
     return {
         source: missing
-        for source, keys in pinned.items()
-        if (missing := sorted({*keys.split()} - found[source]) if source in found else "it failed")
+        for source, keys in promised.items()
+        if (missing := sorted(keys - found[source]) if source in found else "it failed")
     }
 
 

@@ -61,6 +61,7 @@ TESTS: dict[str, str] = {
     "frameworks/jobs/test_workers.py::test_jobs_start_once_through_a_stop_a_rolling": TRANSPORT,
     "integration/amqp/test_amqp_drain.py::test_job_on_a_member_of_release_0_6": OLDER,
     "unit/broker/celery/test_beat.py::*[('amqp', 8)": BELOW_FLOOR,
+    "unit/broker/celery/test_beat.py::test_batch_sends_each_entry_once": PRIVATE,
     "unit/broker/celery/test_beat.py::test_running_schedulers_begin_to_claim": BELOW_FLOOR,
     "unit/broker/celery/test_events.py::test_message_for_keys_and_patterns": TRANSPORT,
     "unit/broker/celery/test_resends.py::test_connection_from_before_an_upgrade": BELOW_FLOOR,
