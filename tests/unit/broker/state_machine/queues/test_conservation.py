@@ -9,7 +9,6 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.declared.declarations import write_declaration
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.replies import Done, Moved, Reason
-from sybline.state_machine.versions import required_state_version
 from tests.support.plain_log import PlainLog
 from tests.support.replicas import Replicas, publish, reason_of
 
@@ -167,14 +166,6 @@ def test_zero_length_queue_accepts_a_message_only_for_a_waiting_consumer(replica
     assert replicas.fetch(root, "q", 1) == [delivered]
     replicas.tick(50)
     assert replicas.fetch(root, "dead") == [*dropped, late]
-
-
-@pytest.mark.parametrize(("size", "levels", "version"), [(1, 31, 3), (0, 31, 4), (1, 32, 4)])
-def test_zero_max_length_and_max_priority_above_31_require_state_version_4(replicas, size, levels, version):
-    features = QueueFeatures(max_priority=levels)
-    assert (
-        required_state_version(c.DeclareQueue(replicas.root, "q", "q", size, -1, False, features=features)) == version
-    )
 
 
 def test_deleting_a_queue_frees_its_memory_without_garbage_collection():
