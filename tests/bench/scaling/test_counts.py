@@ -36,10 +36,14 @@ async def test_a_message_takes_the_same_calls_beside_ten_times_the_idle_consumer
         for name, crowd in consumers.CROWDS.items():
             costs = []
             for count in (30, 300):
-                queue = f"{count}-{name}"
-                async with consumers.gathered(meter, queue, crowd, count) as channel, meter.measure(20) as cost:
-                    await consumers.deliver(channel, queue, 20)
-                costs.append(cost)
+                queue, rounds = f"{count}-{name}", []
+                async with consumers.gathered(meter, queue, crowd, count) as channel:
+                    for _ in range(4):
+                        async with meter.measure(20) as cost:
+                            await consumers.deliver(channel, queue, 20)
+                        rounds.append(cost)
+                # A timer that visits every consumer can fall into one round, but a message's own cost is in each.
+                costs.append(min(rounds, key=lambda each: each.work))
             few, many = costs
             print(name, few, many)
             if many.work > GROWTH_MAX * few.work:
