@@ -46,7 +46,7 @@ def setup(
         spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
         silence_timeout: Seconds after which a worker leaves a silent member. Default: 5.
         resume_grace: Seconds for which a member keeps a worker's tasks after its connection was reset. The tasks of a
-            killed worker return so much later. Default: 0.
+            killed worker return so much later. Default: 5.
         revocation_reach: Seconds for which a revocation also covers the tasks that are sent after it. Default and
             maximum: three hours.
 

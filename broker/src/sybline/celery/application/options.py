@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from sybline.celery.revocations.records import REUSE_AFTER_S
+from sybline.client.amqp_workers.resuming import GRACE_S
 from sybline.queue_options.job_limits import JobLimits
 
 
@@ -16,5 +17,5 @@ class SetupOptions:
     queue_order: tuple[str, ...] = ()
     spread_unknown: bool = False
     silence_s: float | None = None
-    grace_s: float = 0.0
+    grace_s: float = GRACE_S
     revocation_reach_s: float = REUSE_AFTER_S
