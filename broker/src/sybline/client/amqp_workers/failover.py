@@ -12,6 +12,7 @@ from sybline import limits
 from sybline.errors import name_alarm_limit
 from sybline.util.durations import to_seconds
 
+CONNECT_S: Final = 4.0  # Celery's default. It also applies where a library would wait for a login without a limit.
 SENDER_SILENCE_S: Final = 6.0  # Behind a proxy, two connects of 4 s may reach the same member after this.
 WORKER_SILENCE_S: Final = 15.0  # Unless it can resume. By then the sessions of a hung member have ended.
 REPEATED_SILENCE_S: Final = 1.0  # For a member that another connection of this process has just left.

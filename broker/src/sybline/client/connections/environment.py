@@ -1,6 +1,7 @@
 """The environment variables that configure a client. They are also the keys of a SyblineUser's Kubernetes Secret."""
 
 import os
+import ssl
 from pathlib import Path
 from typing import Final
 
@@ -54,3 +55,13 @@ def read_certificates(pair: tuple[Path, Path] | None = None) -> Certificates:
         TlsFileError: the variable or a file cannot be used; the text names it.
     """
     return parse_client_certificates(os.fsencode(os.environ.get(CA_VARIABLE, "")), Path(CA_VARIABLE), pair)
+
+
+def add_trusted_ca(context: ssl.SSLContext) -> None:
+    """Have an AMQP library's context also trust the CAs in $SYB_CA, if there are any.
+
+    Raises:
+        TlsFileError: the variable cannot be used.
+    """
+    if has_ca():
+        context.load_verify_locations(cadata=read_certificates().ca.decode())
