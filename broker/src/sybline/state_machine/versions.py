@@ -145,6 +145,11 @@ GUARDED_REVOCATIONS: Final = 11  # Storing a Celery revocation needs the permiss
 SHARED_PRODUCER_PAGES: Final = 11  # A page holds several producers. Earlier releases would reorder them together.
 JOB_ENDINGS: Final = 11  # A worker can report that a job has not started, or has no result yet (F-15, N-13).
 
+# --- release 0.12.0 ---
+HASHED_IDEMPOTENCY_KEYS: Final = 12  # The state has only the hash of a new idempotency key (P-8).
+SECONDS_AFTER_DOWNTIME: Final = 12  # No message shares its second of log time with one from before a downtime (L-10).
+TABLE_SHARES: Final = 12  # Each table that grows with the rate of calls has a share of the leader's memory (Z-9).
+
 
 def unsupported_version_message(version: int) -> str:
     """Return the error text for a state or an entry of a version that this program does not know."""
