@@ -179,6 +179,15 @@ class DeliveryReads:
         found = self._state.queues.get(queue)
         return found.holdings[consumer].messages if found is not None and consumer in found.holdings else 0
 
+    def is_paused(self, queue: QueueKey, message_id: int) -> bool:
+        """Return whether a message's queue or its group is paused."""
+        if (found := self._state.queues.get(queue)) is None or found.options.paused:
+            return found is not None
+        if found.group_limits is None or found.marked is None:
+            return False
+        own = found.group_limits.exceptions.get(found.marked.group_of(found.moves.key_of(message_id)))
+        return own is not None and own.paused_at_ms > 0
+
     def lease_starts_ms(self, queue: QueueKey, consumer: bytes) -> dict[int, int]:
         """Map the ids of the messages that `count_leased` counts to the log times at which their leases began."""
         found, starts_ms = self._state.queues.get(queue), dict[int, int]()
