@@ -12,6 +12,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.reads.vhost import VhostReads
+from sybline.state_machine.timing.calendar import LogTimeConverter
 
 
 @dataclass
@@ -59,6 +60,7 @@ class Machine:
 
     def __init__(self, *queues: QueueStats, sessions: int = 0, deleted: int = 0) -> None:
         self.deleted_messages = deleted
+        self.log_time_converter = LogTimeConverter()
         self._queues = queues
         self._sessions = sessions
 

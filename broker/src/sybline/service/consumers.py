@@ -309,7 +309,8 @@ class ConsumerDirectory:
             (each.consumer, each) for each in (*self._local_consumers().values(), *self._closed) if each.queue == queue
         )
 
-        machine, now_ms = self._machine(), self._log.now_ms()
+        machine = self._machine()
+        age_ms = machine.log_time_converter.ages_at(self._log.now_ms())
         members = member_names(self._log)
         # A poller disappears when it logs out. A stream has no session before its first message.
         listed = {
@@ -322,7 +323,7 @@ class ConsumerDirectory:
                 holder = Caller(held.user, held.consumer)
                 listed[held.consumer] = self._describe_lease_holder(queue, holder, listed, members)
             shown = listed[held.consumer]
-            shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, now_ms - held.since_ms)
+            shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, age_ms(held.since_ms))
         for consumer, shown in listed.items():
             if name := self.client_name(queue, consumer):
                 shown.client_name = name

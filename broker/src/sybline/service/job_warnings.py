@@ -9,6 +9,7 @@ from sybline.service.job_states import RETRYING, RUNNING, WAITING
 from sybline.service.member import MemberServices
 from sybline.service.message_filter import CountedField, MessageFilter, find_counted_fields
 from sybline.service.scans import Scan
+from sybline.service.wall_time import measure_ages
 from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, READY, SCHEDULED
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.telemetry.work_metrics import is_for_delays
@@ -88,13 +89,13 @@ class WarningFinder:
         return [sample.warn(job, RETRYING, jobs, "retrying") for job, jobs in counts.items()]
 
     async def _find_long_runs(self, queue: QueueStats, p95_ms: dict[str, int]) -> list[JobWarning]:
-        now_ms = self._services.api_context.log.now_ms()
-        if queue.oldest_unacked_ms is None or now_ms - queue.oldest_unacked_ms < _LONG_MS_MIN:
+        to_age = measure_ages(self._services.api_context)
+        if queue.oldest_unacked_ms is None or to_age(queue.oldest_unacked_ms) < _LONG_MS_MIN:
             return []
         sample, ages_ms = await self._sample(queue, LEASED), dict[str, list[int]]()
         for job, _, since_ms in sample.rows:
             limit_ms = max(_LONG_MS_MIN, _LONG_FACTOR * p95_ms[job]) if job in p95_ms else _LONG_WITHOUT_RUNS_MS
-            if (age_ms := now_ms - int(since_ms)) >= limit_ms:
+            if (age_ms := to_age(int(since_ms))) >= limit_ms:
                 ages_ms.setdefault(job, []).append(age_ms)
         return [
             sample.warn(job, RUNNING, len(ages), f"running long: {format_age(max(ages) / 1000)}")

@@ -6,6 +6,7 @@ from operator import add
 from typing import TypeAlias
 
 from sybline.service.context import ApiContext
+from sybline.state_machine.timing.calendar import ToAge
 
 ToWall: TypeAlias = Callable[[int], int]
 
@@ -16,3 +17,8 @@ def wall_time(api_context: ApiContext) -> ToWall:
     if calendar.offset_ms is not None:
         return calendar.wall_ms_at
     return partial(add, api_context.clock.wall_ms() - api_context.log.now_ms())
+
+
+def measure_ages(api_context: ApiContext) -> ToAge:
+    """Return a function from a log time to the milliseconds that have passed since."""
+    return api_context.machine().log_time_converter.ages_at(api_context.log.now_ms())

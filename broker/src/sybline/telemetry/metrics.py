@@ -228,14 +228,15 @@ class Metrics:
             # The state is older than the last scrape of the previous process. Its counters would fall and rise again.
             return [render_member_metrics(member)]
         machine = member.machine
-        queues, vhosts = list(machine.queue_stats()), machine.vhost_names()
+        queues, vhosts, now_ms = list(machine.queue_stats()), machine.vhost_names(), member.now_ms()
+        age_ms, deleted = machine.log_time_converter.ages_at(now_ms), machine.take_deleted_queues()
         return [
             render_member_metrics(member),
             render_cluster_totals(machine, queues),
-            self._queues.render(queues, now_ms=member.now_ms(), deleted=machine.take_deleted_queues(), vhosts=vhosts),
-            render_stream_metrics(machine, queues, self._read_counts, member.now_ms(), self._retention_grace_ms()),
+            self._queues.render(queues, now_ms=now_ms, age_ms=age_ms, deleted=deleted, vhosts=vhosts),
+            render_stream_metrics(machine, queues, self._read_counts, now_ms, self._retention_grace_ms()),
             render_vhost_metrics(map(machine.vhost, vhosts)),
-            render_schedule_metrics(map(machine.vhost, vhosts), member.now_ms()),
+            render_schedule_metrics(map(machine.vhost, vhosts), now_ms),
             render_job_metrics(self._list_jobs(), vhosts),
             render_history_metrics(machine, queues, vhosts),
         ]

@@ -25,6 +25,7 @@ from sybline.state_machine.queues.uniqueness import split_duplicates
 from sybline.state_machine.reads.flow import HOLDING_OPTIONS, count_backlog, find_throttling_option, may_hold
 from sybline.state_machine.reads.statistics import GroupStats, QueueStats
 from sybline.state_machine.replies import Reason
+from sybline.state_machine.timing.calendar import ToAge
 from sybline.state_machine.vhosts.names import QueueKey, queue_key
 from sybline.telemetry.exposition import Family, label_text, render_family
 from sybline.telemetry.vhost_metrics import vhost_label
@@ -205,6 +206,7 @@ class QueueMetrics:
         queues: Iterable[QueueStats],
         *,
         now_ms: int,
+        age_ms: ToAge,
         deleted: Mapping[int, QueueCounters],
         vhosts: Mapping[int, str],
     ) -> str:
@@ -213,6 +215,7 @@ class QueueMetrics:
         Args:
             queues: All queues, in the order of their creation.
             now_ms: The log time.
+            age_ms: Converts a log time to its age.
             deleted: The final counters of the queues that were deleted since the last call, by number.
             vhosts: The stored name of each virtual host, by number.
         """
@@ -245,17 +248,17 @@ class QueueMetrics:
         ]
         parts += _render_budgets(rows[: len(shown)], others)
         series = [(labels, [queue]) for labels, queue in rows[: len(shown)]]
-        parts.append(render_work_metrics([*series, (_OTHER_LABELS, others)], now_ms))
+        parts.append(render_work_metrics([*series, (_OTHER_LABELS, others)], age_ms))
         pauses = [(labels, each.groups) for labels, each in rows if each.groups.paused]
         parts += [
             render_family(_PAUSED_GROUPS, [(labels, each.paused) for labels, each in pauses]),
-            render_family(_GROUP_PAUSE, [(labels, _age_s(each.paused_at_ms, now_ms)) for labels, each in pauses]),
+            render_family(_GROUP_PAUSE, [(labels, _age_s(each.paused_at_ms, age_ms)) for labels, each in pauses]),
         ]
         for family, value_of in _PLAIN:
             parts.append(render_family(family, [(labels, value_of(queue)) for labels, queue in rows]))
-        ages = [(labels, _age_s(queue.oldest_ms, now_ms)) for labels, queue in rows]
+        ages = [(labels, _age_s(queue.oldest_ms, age_ms)) for labels, queue in rows]
         parts.append(render_family(_AGE, ages))
-        unacked_ages = [(labels, _age_s(queue.oldest_unacked_ms, now_ms)) for labels, queue in rows]
+        unacked_ages = [(labels, _age_s(queue.oldest_unacked_ms, age_ms)) for labels, queue in rows]
         parts += [render_family(_UNACKED_AGE, unacked_ages), render_family(_FILL, fills)]
         for family, reasons_of in _BY_REASON:
             parts.append(render_family(family, _reason_samples(rows, reasons_of)))
@@ -347,8 +350,8 @@ def _zero_removal_counts(queue: QueueStats) -> dict[str, int]:
     return {reason: 0 for reason, is_possible in possible.items() if is_possible and not queue.dead_letters}
 
 
-def _age_s(at_ms: int | None, now_ms: int) -> float:
-    return 0.0 if at_ms is None else max(0, now_ms - at_ms) / 1000
+def _age_s(at_ms: int | None, age_ms: ToAge) -> float:
+    return 0.0 if at_ms is None else age_ms(at_ms) / 1000
 
 
 def _fill_ratio_samples(labels: str, queues: Iterable[QueueStats]) -> Iterator[tuple[str, float]]:

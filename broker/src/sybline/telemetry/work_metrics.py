@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from sybline.state_machine.reads.statistics import QueueStats
+from sybline.state_machine.timing.calendar import ToAge
 from sybline.telemetry.exposition import Family, render_family
 
 _DUE: Final = Family(
@@ -19,7 +20,7 @@ _DUE_AGE: Final = Family(
 )
 
 
-def render_work_metrics(series: Iterable[tuple[str, Sequence[QueueStats]]], now_ms: int) -> str:
+def render_work_metrics(series: Iterable[tuple[str, Sequence[QueueStats]]], age_ms: ToAge) -> str:
     """Return the metrics in the text format, given the labels and the queues of each series."""
     counts, ages = [], []
     for labels, queues in series:
@@ -27,7 +28,7 @@ def render_work_metrics(series: Iterable[tuple[str, Sequence[QueueStats]]], now_
             due = [each for each in expecting if not each.options.paused]
             counts.append((labels, sum(each.ready - each.groups.paused_messages for each in due)))
             times_ms = [each.oldest_due_ms for each in due if each.oldest_due_ms is not None]
-            ages.append((labels, (now_ms - min([now_ms, *times_ms])) / 1000))
+            ages.append((labels, max(map(age_ms, times_ms), default=0) / 1000))
     return render_family(_DUE, counts) + render_family(_DUE_AGE, ages)
 
 

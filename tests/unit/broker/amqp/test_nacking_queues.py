@@ -72,5 +72,7 @@ async def test_vhost_quota_rejections_are_counted() -> None:
         with refused("RESOURCE_EXHAUSTED", "virtual host is full"):
             await client.publish("q", b"x" * 11)
         machine = api.log.machine
-        text = QueueMetrics().render(list(machine.queue_stats()), now_ms=0, deleted={}, vhosts=machine.vhost_names())
+        text = QueueMetrics().render(
+            list(machine.queue_stats()), now_ms=0, age_ms=lambda _: 0, deleted={}, vhosts=machine.vhost_names()
+        )
     assert 'sybline_publish_refused_total{queue="q",reason="vhost_full"} 1\n' in text

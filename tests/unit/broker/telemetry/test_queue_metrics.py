@@ -7,6 +7,7 @@ from sybline.state_machine.commands import DeclareQueue, PutVhost, VhostSettings
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.statistics import QueueStats
+from sybline.state_machine.timing.calendar import LogTimeConverter
 from sybline.telemetry.queue_metrics import QueueMetrics
 from sybline.telemetry.vhost_metrics import render_vhost_metrics
 from tests.support.monitored import queue
@@ -16,7 +17,11 @@ VHOSTS = {0: "", 1: "shop"}
 
 
 def scrape(*queues: QueueStats, table: QueueMetrics | None = None, now_ms=0, deleted=None) -> dict[str, float]:
-    return samples((table or QueueMetrics()).render(queues, now_ms=now_ms, deleted=deleted or {}, vhosts=VHOSTS))
+    return samples(
+        (table or QueueMetrics()).render(
+            queues, now_ms=now_ms, age_ms=LogTimeConverter().ages_at(now_ms), deleted=deleted or {}, vhosts=VHOSTS
+        )
+    )
 
 
 def samples(page: str) -> dict[str, float]:

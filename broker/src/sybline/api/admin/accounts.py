@@ -24,6 +24,7 @@ from sybline.service.errors import call_error
 from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_user_name, invalid
 from sybline.service.vhosts import VhostOperations
+from sybline.service.wall_time import measure_ages
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
@@ -318,17 +319,17 @@ class AccountAdministration:
         self, session: ListedSession, members: Mapping[int, str], vhosts: Mapping[int, str]
     ) -> pb.Session:
         """Convert a session to protobuf. Its unacked messages are listed only for queues in `vhosts`."""
-        now_ms, connection = self._log.now_ms(), session.connection
+        age_ms, connection = measure_ages(self._api_context), session.connection
         return pb.Session(
             id=session.consumer.hex(),
             username=session.user,
             ends_in_ms=self._remaining_ms(session.live_until_ms) if connection is None else 0,
-            used_ms_ago=max(0, now_ms - session.used_ms),
+            used_ms_ago=age_ms(session.used_ms),
             held=(
                 pb.HeldMessages(
                     queue=each.queue,
                     messages=each.messages,
-                    held_ms=max(0, now_ms - each.since_ms),
+                    held_ms=age_ms(each.since_ms),
                     vhost=vhosts[each.vhost],
                 )
                 for each in session.held

@@ -66,13 +66,13 @@ class GroupAdministration:
         found = self._machine().group_exceptions(call.caller.queue_key(queue), names)
         if found is None:
             raise queue_not_found(queue)
-        now_ms = self._log.now_ms()
+        age_ms = self._machine().log_time_converter.ages_at(self._log.now_ms())
         may_count = self._machine().decide(call.caller, PerformAction(Action.PEEK_QUEUE, (queue,))) is None
         return [
             pb.GroupException(
                 group=each.name,
                 options=each.options,
-                paused_ms=each.paused_at_ms and max(1, now_ms - each.paused_at_ms),
+                paused_ms=each.paused_at_ms and max(1, age_ms(each.paused_at_ms)),
                 messages=messages if may_count else None,
             )
             for each, messages in found

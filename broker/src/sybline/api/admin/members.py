@@ -136,7 +136,8 @@ class Members:
     def _last_backup_to_proto(self) -> admin.RecordedBackup | None:
         if (backup := self._activity.last_backup) is None:
             return None
-        return admin.RecordedBackup(id=backup.id, age_ms=max(0, self._log.now_ms() - backup.completed_ms))
+        age_ms = self._machine().log_time_converter.ages_at(self._log.now_ms())
+        return admin.RecordedBackup(id=backup.id, age_ms=age_ms(backup.completed_ms))
 
     async def record_backup(self, call: Call, request: admin.RecordBackupRequest) -> bytes:
         """Record a completed backup, so that MemberStatus can report its id and age."""

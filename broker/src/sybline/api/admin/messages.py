@@ -21,7 +21,7 @@ from sybline.service.message_content import MessageContent
 from sybline.service.message_filter import MessageFilter
 from sybline.service.scans import Scan
 from sybline.service.validation import check_idempotency_key, check_known_fields, check_queue_name, invalid
-from sybline.service.wall_time import wall_time
+from sybline.service.wall_time import measure_ages, wall_time
 from sybline.state_machine.commands import PositionRange, Purge, Redrive, Reschedule
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
@@ -138,7 +138,7 @@ class MessageAdministration:
                 state=STATES[peeked.state],
                 size=peeked.size_bytes,
                 failures=peeked.failures,
-                age_ms=max(0, self._log.now_ms() - peeked.entered_ms),
+                age_ms=measure_ages(self._api_context)(peeked.entered_ms),
                 dead_letter=None if info is None else dead_letter_to_proto(info, wall_time(self._api_context)),
                 session=peeked.holder.hex(),
                 ready_at_ms=peeked.ready_at_ms,

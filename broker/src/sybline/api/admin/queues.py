@@ -40,6 +40,7 @@ from sybline.state_machine.queues.uniqueness import split_duplicates
 from sybline.state_machine.reads.flow import NEW_HOLDING_OPTIONS, SUSPECTS, count_backlog, find_throttling_option
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.replies import Rejected
+from sybline.state_machine.timing.calendar import ToAge
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import queues_pb2 as pb
 
@@ -88,7 +89,9 @@ class QueueAdministration:
         stats, access = machine.queue(key), machine.access_list(key)
         if stats is None or access is None:
             raise queue_not_found(name)
-        shown = queue_to_proto(stats, access, self._log.now_ms())
+        now_ms = self._log.now_ms()
+        age_ms = machine.log_time_converter.ages_at(now_ms)
+        shown = queue_to_proto(stats, access, now_ms, age_ms)
         if any(stats.policies) or stats.has_job_defaults:
             shown.option_sources.update(machine.option_sources(key))
         timeout_ms = min(machine.consumer_timeout_ms(key), TTL_MS_MAX)
@@ -108,9 +111,7 @@ class QueueAdministration:
             )
         shown.expiry_suspended = machine.is_affected_by_suspension(stats.number)
         if (view := machine.stream(stats.number)) is not None:
-            shown.stream.MergeFrom(
-                describe_retention_risks(view, self._log.now_ms(), self._settings.retention_grace_ms())
-            )
+            shown.stream.MergeFrom(describe_retention_risks(view, now_ms, age_ms, self._settings.retention_grace_ms()))
         if (owner := machine.queue_owner(key)) is not None:
             shown.owner.name, shown.owner.data = owner.name, owner.data
         return shown
@@ -309,7 +310,9 @@ class QueueAdministration:
                 raise invalid("access", text, entry)
 
 
-def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], now_ms: int) -> pb.Queue:
+def queue_to_proto(
+    stats: QueueStats, access: tuple[Iterable[str], Iterable[str]], now_ms: int, age_ms: ToAge
+) -> pb.Queue:
     """Return the proto message of a queue.
 
     It is built from dicts, which takes half the time of nested message objects; a listing has thousands of queues.
@@ -338,7 +341,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
         dead_letter_queue=stats.dead_letters,
         dead_letters_of=stats.source,
         access={"producers": producers, "consumers": consumers},
-        flow=_flow_status_to_proto(stats, now_ms),
+        flow=_flow_status_to_proto(stats, now_ms, age_ms),
         counts={
             "ready": stats.ready,
             "leased": stats.leased,
@@ -350,10 +353,10 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
             "bytes": stats.bytes,
             "excluded_bytes": stats.excluded_bytes,
             "consumers": stats.consumers,
-            "oldest_ms": _age_ms(stats.oldest_ms, now_ms),
-            "oldest_unacked_ms": _age_ms(stats.oldest_unacked_ms, now_ms),
-            "last_rejected_ms_ago": _age_ms(stats.last_rejected_ms, now_ms),
-            "last_vhost_full_ms_ago": _age_ms(stats.last_vhost_full_ms, now_ms) or None,
+            "oldest_ms": _ms_ago(stats.oldest_ms, age_ms),
+            "oldest_unacked_ms": _ms_ago(stats.oldest_unacked_ms, age_ms),
+            "last_rejected_ms_ago": _ms_ago(stats.last_rejected_ms, age_ms),
+            "last_vhost_full_ms_ago": _ms_ago(stats.last_vhost_full_ms, age_ms) or None,
             "unique_keys": stats.unique_keys if stats.has_unique_jobs else None,
             "max_unique_keys": UNIQUE_KEYS_MAX if stats.has_unique_jobs else None,
             "error_text_bytes": stats.error_text_bytes or None,
@@ -375,7 +378,7 @@ def queue_to_proto(stats: QueueStats, access: tuple[Iterable[str], Iterable[str]
     )
 
 
-def _flow_status_to_proto(stats: QueueStats, now_ms: int) -> pb.FlowStatus | None:
+def _flow_status_to_proto(stats: QueueStats, now_ms: int, age_ms: ToAge) -> pb.FlowStatus | None:
     if stats.throttle is None and not stats.suspects:
         return None
     held_by, groups = find_throttling_option(stats, now_ms), stats.groups
@@ -386,9 +389,9 @@ def _flow_status_to_proto(stats: QueueStats, now_ms: int) -> pb.FlowStatus | Non
         groups_held_by=held_by if held_by in NEW_HOLDING_OPTIONS else None,
         group_exceptions=groups.exceptions or None,
         paused_groups=groups.paused or None,
-        group_paused_ms=_age_ms(groups.paused_at_ms, now_ms) or None,
+        group_paused_ms=_ms_ago(groups.paused_at_ms, age_ms) or None,
         backlog=count_backlog(stats),
-        paused_ms=0 if stats.throttle is None else _age_ms(stats.throttle.paused_at_ms, now_ms),
+        paused_ms=0 if stats.throttle is None else _ms_ago(stats.throttle.paused_at_ms, age_ms),
         warnings=pause_warnings(QueueOptions.from_stored_non_limit_options(stats.options), stats.expiring),
     )
 
@@ -406,9 +409,9 @@ def _to_queue_request(request: pb.DeclareQueueRequest | pb.CreateQueueRequest, o
     )
 
 
-def _age_ms(at_ms: int | None, now_ms: int) -> int:
+def _ms_ago(at_ms: int | None, age_ms: ToAge) -> int:
     """Return the milliseconds since `at_ms`, at least 1, or 0 if the event never happened."""
-    return 0 if at_ms is None else max(1, now_ms - at_ms)
+    return 0 if at_ms is None else max(1, age_ms(at_ms))
 
 
 def _require_field(request: Message, field: str) -> None:

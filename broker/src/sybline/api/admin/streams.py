@@ -14,7 +14,7 @@ from sybline.service.error_mapping import queue_not_found, rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, invalid
-from sybline.service.wall_time import wall_time
+from sybline.service.wall_time import measure_ages, wall_time
 from sybline.state_machine.commands import DeleteReader, OpenReader, Replay, ReplayedMessage, ResetReader, TrimStream
 from sybline.state_machine.declared.stream_starts import Start, check_reader_name
 from sybline.state_machine.permissions.actions import Action
@@ -22,6 +22,7 @@ from sybline.state_machine.permissions.privileges import SeeInListing
 from sybline.state_machine.replies import Moved, Reason, Rejected
 from sybline.state_machine.streams.reads import ReaderStats, StreamView
 from sybline.state_machine.streams.segments import RetainedRange
+from sybline.state_machine.timing.calendar import ToAge
 from sybline.v1 import queues_pb2 as pb
 
 _READ_BYTES_MAX: Final = 16 * limits.MIB  # The bodies that one call reads, one response's worth at a time.
@@ -32,6 +33,7 @@ class StreamAdministration:
 
     def __init__(self, services: MemberServices) -> None:
         self._api_context, self._gate, self._streams = services.api_context, services.gate, services.streams
+        self._api_context = services.api_context
         self._machine, self._now_ms = services.api_context.machine, services.api_context.log.now_ms
 
     async def _find_stream(self, call: Call, name: str, action: Action) -> StreamView:
@@ -144,7 +146,7 @@ class StreamAdministration:
         if (stream := self._machine().stream(number)) is None:
             raise rejection_error(Rejected(Reason.NOT_A_STREAM, request.name))
         return pb.ListReadersResponse(
-            readers=_readers_to_proto(stream, sorted(stream.readers()), self._now_ms())
+            readers=_readers_to_proto(stream, sorted(stream.readers()), self._now_ms(), measure_ages(self._api_context))
         ).SerializeToString()
 
     async def reset_reader(self, call: Call, request: pb.ResetReaderRequest) -> bytes:
@@ -168,7 +170,7 @@ class StreamAdministration:
         return encode_delete_response(pb.DeleteReaderResponse, reply)
 
 
-def describe_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> pb.StreamCounts:
+def describe_retention_risks(stream: StreamView, now_ms: int, age_ms: ToAge, grace_ms: int) -> pb.StreamCounts:
     """Return how many messages a lowered retention limit will delete and when, and the slowest named reader."""
     shown = pb.StreamCounts()
     if (pending := stream.pending_deletion(now_ms, grace_ms)) is not None:
@@ -176,18 +178,20 @@ def describe_retention_risks(stream: StreamView, now_ms: int, grace_ms: int) -> 
         if pending.left_ms is not None:
             shown.pending_deletion.left_ms = pending.left_ms
     if (slowest := min(stream.readers(), key=lambda each: each.offset, default=None)) is not None:
-        shown.slowest_reader.CopyFrom(_readers_to_proto(stream, [slowest], now_ms)[0])
+        shown.slowest_reader.CopyFrom(_readers_to_proto(stream, [slowest], now_ms, age_ms)[0])
     return shown
 
 
-def _readers_to_proto(stream: StreamView, readers: list[ReaderStats], now_ms: int) -> list[pb.NamedReader]:
+def _readers_to_proto(
+    stream: StreamView, readers: list[ReaderStats], now_ms: int, age_ms: ToAge
+) -> list[pb.NamedReader]:
     return [
         pb.NamedReader(
             name=name,
             offset=offset,
             lag=lag,
             missed=missed,
-            idle_ms=max(0, now_ms - updated_ms),
+            idle_ms=age_ms(updated_ms),
             retention_percent=int(min(share, 1) * 100),
         )
         for (name, offset, lag, missed, updated_ms), share in zip(

@@ -33,7 +33,7 @@ def read_referenced_objects(machine: StateMachine, vhost: int, part: RabbitVhost
         if queue.options.exclusive:  # Only its connection may use it.
             managers["queues", name] = CONSUMERS
             continue
-        found.queues[name] = build_queue_entry(queue_to_proto(queue, access, 0)) if changes_queues else {}
+        found.queues[name] = build_queue_entry(queue_to_proto(queue, access, 0, lambda _: 0)) if changes_queues else {}
         if owner := machine.queue_owner(key):
             managers["queues", name] = owner.name
     _add_exchanges(found, names, part)

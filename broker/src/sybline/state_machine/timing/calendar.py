@@ -6,13 +6,18 @@ time plus the clock corrections.
 """
 
 from bisect import bisect_right
+from collections.abc import Callable
+from itertools import pairwise
 from operator import itemgetter
 from typing import Final
 
 from msgspec import msgpack
 
 _STEPS_MAX: Final = 256  # Older corrections matter only for displaying the times of older messages.
+_DOWNTIME_MS_MIN: Final = 2_000  # An election needs a smaller correction.
 _decoder = msgpack.Decoder(tuple[int, list[tuple[int, int]]])
+
+type ToAge = Callable[[int], int]
 
 
 class LogTimeConverter:
@@ -22,12 +27,13 @@ class LogTimeConverter:
     accumulated before state version 3, so applying it would fire pending nack delays early.
     """
 
-    __slots__ = ("_first_offset_ms", "_steps", "timer_offset_ms")
+    __slots__ = ("_first_offset_ms", "_steps", "timer_offset_ms", "up_since_s")
 
     def __init__(self) -> None:
         self._first_offset_ms = 0
         self._steps: list[tuple[int, int]] = []  # The log time and the offset of each correction.
         self.timer_offset_ms = 0  # Timer time minus log time.
+        self.up_since_s = 0  # The first whole second of log time after the last downtime.
 
     @property
     def offset_ms(self) -> int | None:
@@ -39,7 +45,12 @@ class LogTimeConverter:
         if not self._steps:
             self._first_offset_ms = offset_ms
         self._steps = [*self._steps[1 - _STEPS_MAX :], (now_ms, offset_ms)]
-        self.timer_offset_ms = offset_ms - self._first_offset_ms
+        self._derive_from_steps()
+
+    def _derive_from_steps(self) -> None:
+        self.timer_offset_ms = self._steps[-1][1] - self._first_offset_ms
+        ends_ms = [at for (_, before), (at, offset) in pairwise(self._steps) if offset - before >= _DOWNTIME_MS_MIN]
+        self.up_since_s = (max(ends_ms, default=0) + 999) // 1000
 
     def wall_ms_at(self, log_ms: int) -> int:
         """Convert a log time to wall time, with the clock offset that applied at that time."""
@@ -48,6 +59,11 @@ class LogTimeConverter:
             return log_ms
         at = -1 if log_ms >= steps[-1][0] else max(0, bisect_right(steps, log_ms, key=itemgetter(0)) - 1)
         return log_ms + steps[at][1]
+
+    def ages_at(self, now_ms: int) -> ToAge:
+        """Return a function from a log time to its age at `now_ms`, which includes any downtime since."""
+        wall_ms = self.wall_ms_at(now_ms)
+        return lambda log_ms: max(0, wall_ms - self.wall_ms_at(log_ms))
 
     def wall_to_timer(self, wall_ms: int) -> int:
         """Convert a wall time to timer time."""
@@ -67,5 +83,5 @@ class LogTimeConverter:
         calendar = cls()
         if data:
             calendar._first_offset_ms, calendar._steps = _decoder.decode(data)
-            calendar.timer_offset_ms = calendar._steps[-1][1] - calendar._first_offset_ms
+            calendar._derive_from_steps()
         return calendar

@@ -91,7 +91,10 @@ def test_an_export_reads_back_as_the_same_definitions():
         state_version=versions.KNOWN, settings=[{"name": "queues.messages", "value": "7"}]
     )
     current = definitions_from_responses(
-        [queue_to_proto(each, ((), ()), 0) for each in queues], (), accounts_pb2.ListUsersResponse(), settings
+        [queue_to_proto(each, ((), ()), 0, lambda _: 0) for each in queues],
+        (),
+        accounts_pb2.ListUsersResponse(),
+        settings,
     )
     file = parse_text("export", json.dumps(current.as_content()).encode(), None)
     assert [each.text for each in diff_definitions(current, file, delete=True, caller="").changes] == []

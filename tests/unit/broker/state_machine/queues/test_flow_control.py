@@ -124,7 +124,11 @@ def test_metrics_show_which_limit_blocks_delivery_and_the_backlog_counts_only_de
 ) -> None:
     replicas = filled(groups, **options)
     replicas.fetch(replicas.root, "q", 4)
-    page = QueueMetrics().render([replicas.stats("q")], now_ms=replicas.now_ms, deleted={}, vhosts={0: ""}).splitlines()
+    page = (
+        QueueMetrics()
+        .render([replicas.stats("q")], now_ms=replicas.now_ms, age_ms=lambda _: 0, deleted={}, vhosts={0: ""})
+        .splitlines()
+    )
     assert f'sybline_queue_backlog{{queue="q"}} {backlog}' in page
     held = [line for line in page if line.startswith("sybline_queue_held") and line.endswith(" 1")]
     assert held == [f'sybline_queue_held{{queue="q",by="{held_by}"}} 1'] * bool(held_by)

@@ -337,7 +337,9 @@ def test_worker_that_survives_suspects_for_ten_seconds_gets_later_messages(optio
 
 def test_metrics_name_suspects_as_the_cause_only_while_they_restrict_a_worker():
     def read_series():
-        page = QueueMetrics().render([log.stats("q")], now_ms=log.now_ms, deleted={}, vhosts={0: ""})
+        page = QueueMetrics().render(
+            [log.stats("q")], now_ms=log.now_ms, age_ms=lambda _: 0, deleted={}, vhosts={0: ""}
+        )
         return {line for line in page.splitlines() if "suspects" in line and not line.startswith("#")}
 
     log = Script(versions.KNOWN)

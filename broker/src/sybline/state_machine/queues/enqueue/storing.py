@@ -91,7 +91,10 @@ def store_delayed_fast_path(state: State, queue: Queue, rows: Sequence[tuple[int
 
 
 def _enqueue_time_s(state: State) -> int:
-    return min(state.now_ms // 1000, SECOND_MAX)
+    second = state.now_ms // 1000
+    if second < state.calendar.up_since_s and state.version >= versions.SECONDS_AFTER_DOWNTIME:
+        second += 1  # Rounded down, the time would lie before the downtime, and the message would seem that old.
+    return min(second, SECOND_MAX)
 
 
 def enqueue_due_messages(state: State) -> None:
