@@ -42,7 +42,9 @@ async def backup(own: OwnCluster) -> None:
             with Cluster(directory / "restored", members=1) as restored:
                 _, verify_bytes = await _with_memory(await store.start("backup", "verify", flag="--from"))
                 began_s = time.perf_counter()
-                restoring = await store.start("restore", flag="--from", environment=restored[1].environment)
+                restoring = await store.start(
+                    "restore", "--voters=1", flag="--from", environment=restored[1].environment
+                )
                 _, restore_bytes = await _with_memory(restoring)
                 await restored.start_and_wait()
                 seconds = time.perf_counter() - began_s

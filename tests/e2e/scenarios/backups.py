@@ -36,7 +36,7 @@ def restore_beside(life: Life) -> None:
         assert staging.sybline("backup", "verify").strip() == f"{backup['id']}: ok"
         staging.patch({"pepperSecretRef": life.body()["spec"]["pepperSecretRef"]})
         staging.settle(1)
-        assert f"deleted backup {backup['id']}" in life.sybline("backup", "delete", backup["id"])
+        assert f"deleted backup {backup['id']}" in life.sybline("backup", "delete", backup["id"], "--yes")
     assert staging.status()["restoredFrom"]["backup"] == backup["id"]
     team.wait_warning("PolicyRetained")
     queues = [

@@ -45,7 +45,7 @@ async def run_retention(directory: Path, plan: Plan, seed: int) -> "Counter[str]
             await load.check_member(cluster.amqp_url(member))
         await store.backup(cluster)
     with Cluster(directory / "restored", members=1, amqp=True) as restored:
-        succeeded(await store.restore(restored[1]))
+        succeeded(await store.restore(restored[1], "--voters", "1"))
         await restored.start_and_wait()
         await load.check_member(restored.amqp_url(1))
     load.activity["confirmed messages"] = load.confirmed

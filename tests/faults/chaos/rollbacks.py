@@ -88,7 +88,7 @@ class _Run:
     async def check_latest(self, directory: Path) -> None:
         known = len(self.taken) - 1
         with Cluster(directory, members=1, settings=STEADY) as restored:
-            name = succeeded(await self.store.restore(restored[1]))["backup"]["id"]
+            name = succeeded(await self.store.restore(restored[1], "--voters", "1"))["backup"]["id"]
             await restored.start_and_wait()
             async with await logged_in(restored[1].address) as client:
                 found = await client.drain(QUEUE)

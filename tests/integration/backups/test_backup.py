@@ -124,6 +124,7 @@ async def test_backup_taken_under_load_restores_into_a_differently_named_cluster
 
     password = "the password of the new cluster"
     settings = {**PEPPER, "SYBLINE_MEMBER__CLUSTER_ID": "staging", "SYBLINE_ADMIN_PASSWORD": password}
+    assert succeeded(await store.restore(own_cluster(members=1, settings=settings)[1]))["voters"] == 3
     restored = own_cluster(members=1, settings=settings)
     result = succeeded(await store.restore(restored[1], "--voters", "2"))
     assert result["cluster_uid"] != taken["cluster_uid"]

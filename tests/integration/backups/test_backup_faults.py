@@ -123,7 +123,7 @@ async def test_release_0_3_backups_restore_unless_they_contain_corrupt_data(
     verified = await store.verify()
     assert verified.status == 1
     assert {each["id"]: bool(each["problems"]) for each in verified.json} == {good: False, corrupt: True}
-    succeeded(await store.run("prune", "--keep", "1"))
+    succeeded(await store.run("prune", "--keep", "1", "--yes"))
     restored = own_cluster(members=1, settings=manifest.environment())
     succeeded(await store.restore(restored[1], "--backup", good))
     await restored.start_and_wait()
@@ -145,7 +145,7 @@ async def test_restoring_latest_fails_if_the_original_cluster_and_a_restored_cop
     copy = await store.backup(drill, "--keep", "1")
     stopped = await store.restore(again[1], "--if-none", "empty")
     assert (stopped.status, last["id"] in stopped.err, copy["id"] in stopped.err) == (1, True, True), stopped.err
-    succeeded(await store.run("delete", copy["cluster_uid"]))
+    succeeded(await store.run("delete", copy["cluster_uid"], "--yes"))
     assert succeeded(await store.restore(again[1]))["backup"]["id"] == last["id"]
     other = own_cluster(members=1, settings={"SYBLINE_MEMBER__CLUSTER_ID": "billing"})
     assert succeeded(await store.restore(other[1], "--if-none", "empty"))["backup"] is None

@@ -38,8 +38,8 @@ COMMANDS = {
     "take pinned": "backup --pin --server {server} --to",
     "list": "backup list --from",
     "verify": "backup verify --backup all --from",
-    "prune": "backup prune --keep 1 --from",
-    "delete": "backup delete {1} --from",
+    "prune": "backup prune --keep 1 --yes --from",
+    "delete": "backup delete {1} --yes --from",
     "pin": "backup pin {1} --from",
     "unpin": "backup unpin {0} --from",
     "restore": "restore --if-none empty --from",
@@ -190,7 +190,7 @@ def test_pinning_a_backup_during_a_prune_either_preserves_it_or_fails(
 
 def test_prune_keeps_older_backups_if_the_newest_is_deleted_concurrently(site: Site) -> None:
     site.reset()
-    site.race("prune", "backup delete {3} --from", lambda each: each.method == "PUT" and "/locks/" in each.key)
+    site.race("prune", "backup delete {3} --yes --from", lambda each: each.method == "PUT" and "/locks/" in each.key)
     assert [*site.check()] == [0, 1, 2]
 
 

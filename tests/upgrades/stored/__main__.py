@@ -158,7 +158,7 @@ async def note_answers(cluster: Cluster, questions: list[Question]) -> None:
 
 
 async def note_restored_answers(cluster: Cluster, store: Store, questions: list[Question]) -> None:
-    succeeded(await store.restore(cluster[1]))
+    succeeded(await store.restore(cluster[1], "--voters", "1"))
     await cluster.start_and_wait()
     for question, found in zip(questions, await ask(cluster, questions), strict=True):
         if found != question.answer:
@@ -169,7 +169,7 @@ async def note_restored_answers(cluster: Cluster, store: Store, questions: list[
 async def restore_twice(cluster: Cluster, store: Store, version: int, issuer: Issuer) -> list[Path]:
     """Return a directory with the entries of a restore in its log, and one with their effects in its checkpoint."""
     member, logged = cluster[1], cluster.directory / inventory.LOGGED
-    succeeded(await store.restore(member, *["--suspend-expiry"] * (version >= 6)))
+    succeeded(await store.restore(member, "--voters", "1", *["--suspend-expiry"] * (version >= 6)))
     shutil.copytree(member.data_dir, logged)
     member.environment[small_files.EAGER] = "1"
     async with killed_afterwards(cluster, version, "restored", issuer) as scene:

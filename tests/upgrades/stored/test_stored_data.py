@@ -136,7 +136,7 @@ async def test_backup_restores_with_all_its_contents(release: str, name: str, tm
     manifest = load_expected(release)
     store = Store(str(manifest.unpack(BACKUPS, tmp_path) / name))
     with Cluster(tmp_path / "restored", members=1, settings=manifest.environment()) as cluster:
-        succeeded(await store.restore(cluster[1], *key_flags(tmp_path, name)))
+        succeeded(await store.restore(cluster[1], "--voters", "1", *key_flags(tmp_path, name)))
         await cluster.start_and_wait()
         await wait_for_version(cluster, versions.KNOWN)
         await assert_answers(cluster[1], manifest.reads + manifest.changes, is_restored=True)

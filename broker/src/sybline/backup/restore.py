@@ -56,7 +56,7 @@ class Restoration:
     """Restores a backup into the data directory named by a member's settings."""
 
     loaded: LoadedSettings
-    voters: int  # The new cluster accepts publishes once it has this many.
+    voters: int | None  # The new cluster accepts publishes once it has this many. None means those of the backup.
     notify: Callable[[str], None]
     suspends_expiry: bool = False
 
@@ -81,7 +81,7 @@ class Restoration:
         alone = first_configuration(
             [MemberInfo(identity.member, own.name, own.address, voter=True)],
             generate_cluster_uid(secrets.SystemRandom()),
-            voters_awaited=self.voters,
+            voters_awaited=self.voters or 1,
         )
         if manifest is not None:
             origin = ClusterOrigin(int(manifest.cluster_uid, 16), manifest.index, has_own_ids=True)
@@ -91,6 +91,7 @@ class Restoration:
             "cluster_id": identity.cluster_id,
             "cluster_uid": f"{alone.cluster_uid:016x}",
             "member": identity.member,
+            "voters": self.voters or 1,
             "warning": warning,
         }
         try:
@@ -104,7 +105,10 @@ class Restoration:
                     source = Identity(manifest.cluster_id, manifest.member).file_owner
                     staged.assemble(source, identity, index=manifest.index, term=manifest.term)
                     with contextlib.closing(self._open(staged, identity, alone)) as journal:
-                        _bootstrap_cluster(journal, alone, commands)
+                        former = decode_configuration(journal.checkpoint_configuration)
+                        result["voters"] = voters = self.voters or max(len(former.voters), former.voters_awaited)
+                        alone = msgspec.structs.replace(alone, voters_awaited=voters if voters > 1 else 0)
+                        _bootstrap_cluster(journal, alone, former, commands)
                         result |= self._report_expiring_messages(journal)
                 replace_file(files, staged.root / RECORD_NAME, [msgspec.json.encode(result)])
                 staged.commit()
@@ -185,10 +189,11 @@ def _download(repository: Repository, manifest: Manifest, staged: StagedRestore,
         progress(done, total)
 
 
-def _bootstrap_cluster(journal: Journal, alone: Configuration, commands: Sequence[AnyCommand]) -> None:
+def _bootstrap_cluster(
+    journal: Journal, alone: Configuration, former: Configuration, commands: Sequence[AnyCommand]
+) -> None:
     """Append the entries that make the journal's member the only voter of a new cluster."""
     journal.switch_to_new_cluster(alone.cluster_uid)
-    former = decode_configuration(journal.checkpoint_configuration)
     alone = msgspec.structs.replace(with_origins_of(alone, former), version=former.version + 1)
     payloads = [(CONFIGURATION, encode_configuration(alone))]
     payloads += [(COMMAND, encode_request(0, 0, 0, command)) for command in commands]

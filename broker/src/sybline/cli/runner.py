@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from sybline.cli.arguments import UsageError, add_command, seconds
+from sybline.cli.arguments import UsageError, add_command, print_diagnostics, seconds
 from sybline.cli.connection import load_access
 from sybline.cli.connection_flags import add_connection_arguments
 from sybline.cli.output import OUTPUTS, CommandResult, add_output_arguments, describe_interruption, show_result
@@ -144,10 +144,25 @@ def configure_admin_command(
     parser.set_defaults(run=_run, load=load, confirm="", prepare=None)
 
 
-def add_confirmation(parser: Any, question: str) -> None:
-    """Add --yes, and make the command ask `question` without it. `{name}` expands to the parsed argument `name`."""
+def add_confirmation(parser: Any, question: str = "") -> None:
+    """Add --yes, and make the command ask `question` without it. `{name}` expands to the parsed argument `name`.
+
+    Without a question, the command asks only if it raises `DeletesMessagesError`.
+    """
     parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
-    parser.set_defaults(confirm=question)
+    parser.set_defaults(confirm=question, is_confirmed=False)
+
+
+class DeletesMessagesError(Exception):
+    """A change would delete messages. The runner asks, and then runs the command again."""
+
+
+def confirm_losses(arguments: argparse.Namespace, losses: Sequence[str]) -> None:
+    """Print which messages a change is about to delete, or raise `DeletesMessagesError` if nobody has agreed yet."""
+    if losses and not (arguments.yes or arguments.is_confirmed):
+        raise DeletesMessagesError("\n".join(map(escape_controls, losses)))
+    if not arguments.is_confirmed:  # Otherwise they came with the question.
+        print_diagnostics(map(escape_controls, losses), kind="warning: ")
 
 
 def _run(arguments: argparse.Namespace) -> int:
@@ -167,11 +182,18 @@ def _confirm_and_execute(arguments: argparse.Namespace, access: Access) -> int:
         if shown is not None and not is_confirmed(shown + arguments.confirm.format(**vars(arguments))):
             print("nothing was done", file=sys.stderr)
             return 1
-    return run_until_stopped(
-        _run_with_client(
-            arguments, access, lambda client, _: show_result(client, arguments, lambda: work(client, arguments))
-        )
-    )
+
+    def show(client: "MemberClient", _: argparse.Namespace) -> Awaitable[int]:
+        return show_result(client, arguments, lambda: work(client, arguments))
+
+    try:
+        return run_until_stopped(_run_with_client(arguments, access, show))
+    except DeletesMessagesError as error:
+        arguments.is_confirmed = is_confirmed(f"{error}\nMake the change?")
+    if not arguments.is_confirmed:
+        print("nothing was deleted", file=sys.stderr)
+        return 1
+    return run_until_stopped(_run_with_client(arguments, access, show))
 
 
 async def _run_with_client[T](

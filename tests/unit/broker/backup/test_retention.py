@@ -42,7 +42,7 @@ def test_backup_is_retained_by_count_age_or_pin(repository: Repository, tmp_path
     ]
     assert main(["backup", "pin", "--from", str(tmp_path), first.id]) == 0
     assert main(["backup", "prune", "--from", str(tmp_path), "--keep", "1", "--dry-run"]) == 0
-    assert main(["backup", "prune", "--from", str(tmp_path), "--keep", "2", "--keep-for", "5d"]) == 0
+    assert main(["backup", "prune", "--from", str(tmp_path), "--keep", "2", "--keep-for", "5d", "--yes"]) == 0
     assert indexes(repository) == [1, 6, 7, 8, 9]
     prune(repository, 3, keep_for_days=1)
     assert indexes(repository) == [1, 7, 8, 9]
@@ -50,7 +50,8 @@ def test_backup_is_retained_by_count_age_or_pin(repository: Repository, tmp_path
     assert main(["backup", "unpin", "--from", str(tmp_path), first.id]) == 0
     prune(repository, keep_for_days=1)
     assert indexes(repository) == [9]
-    assert main(["backup", "delete", "--from", str(tmp_path), UID]) == 0
+    assert main(["backup", "delete", "--from", str(tmp_path), UID]) == 2, "there is no terminal to ask on"
+    assert main(["backup", "delete", "--from", str(tmp_path), UID, "--yes"]) == 0
     assert not any(path.is_file() for path in tmp_path.rglob("*"))
 
 
@@ -232,5 +233,8 @@ def test_pruning_keeps_the_requested_number_of_hourly_and_daily_backups(reposito
     for index, text in enumerate(times, 1):
         time_s = int(text[0]) * DAY_S + int(text[2:4]) * 3_600 + int(text[5:]) * 60
         add(repository, index, time_s=time_s, is_verified=text == "1 08:00", is_current=True)
-    assert main(["backup", "prune", "--from", str(tmp_path), "--keep-hourly", "2", "--keep-daily", "3"]) == 0
+    command = ["backup", "prune", "--from", str(tmp_path), "--keep-hourly", "2", "--keep-daily", "3"]
+    before = sorted(tmp_path.rglob("*"))
+    assert (main(command), sorted(tmp_path.rglob("*"))) == (2, before), "there is no terminal to ask on"
+    assert main([*command, "--yes"]) == 0
     assert [times[index - 1] for index in indexes(repository)] == ["1 08:00", "2 23:55", "3 02:55", "3 05:05"]

@@ -15,13 +15,13 @@ async def test_job_is_cancelled_or_loses_its_key(api: Api, typed: Typed) -> None
     assert published == (0, "published: 2, of which duplicates: 1\nsybline: message 2 is a duplicate in: q")
     status, text = await typed("publish q job --replace")
     assert (status, "need a --unique-key" in text) == (2, True)
-    assert await typed("queues cancel q a") == (0, "1 message cancelled")
+    assert await typed("queues cancel q a --yes") == (0, "1 message cancelled")
     shown = " ".join((await typed("queues show q"))[1].replace(":", "").split())
     assert all(each in shown for each in ("replaced 1 by", "cancelled 1 by", "unique keys 1 taken"))
     assert await typed("queues free-key q b") == (0, "the key is free now")
     assert await typed("queues free-key q b") == (0, "the key was not taken")
-    assert await typed("queues cancel q b") == (0, "1 message cancelled")  # It still waits, and has that key.
-    assert (await typed("queues cancel q b"))[0] == 1
+    assert await typed("queues cancel q b --yes") == (0, "1 message cancelled")  # It still waits, and has that key.
+    assert (await typed("queues cancel q b --yes"))[0] == 1
 
 
 async def test_run_now_takes_a_filter_and_a_count(api: Api, typed: Typed) -> None:

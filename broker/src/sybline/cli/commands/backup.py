@@ -16,6 +16,7 @@ from sybline.cli.arguments import (
 )
 from sybline.cli.connection_flags import add_connection_arguments
 from sybline.cli.output import add_output_arguments
+from sybline.cli.runner import add_confirmation
 from sybline.util.durations import parse_duration_ms
 from sybline.util.text import trim_path
 
@@ -35,7 +36,7 @@ examples:
 """
 _RESTORE_EXAMPLES: Final = """\
 examples:
-  sybline restore --from /backups/orders --config member-1.yaml --voters 3
+  sybline restore --from /backups/orders --config member-1.yaml
   sybline restore --from s3://backups/orders --config member-1.yaml --set member.cluster_id=staging
 
 It reads the settings as `sybline serve` does, and fills member.data_dir, which must be empty. Then start this member,
@@ -102,12 +103,14 @@ def _add_subcommands(actions: Any) -> None:
     _add_source_cluster(prune)
     _add_encryption_key_option(prune)
     prune.add_argument("--dry-run", action="store_true", help="only print which backups would be deleted")
+    add_confirmation(prune)
     for name, text, what in (
         ("delete", "delete backups", "id of a backup, or a cluster UID for all of its backups"),
         ("pin", "keep backups until they are unpinned", "id of a backup"),
         ("unpin", "let pinned backups expire", "id of a backup"),
     ):
         add(name, text).add_argument("backups", nargs="+", type=parse_text, metavar="ID", help=what)
+    add_confirmation(actions.choices["delete"])
 
 
 def _add_restore(commands: Any) -> None:
@@ -124,9 +127,8 @@ def _add_restore(commands: Any) -> None:
     parser.add_argument(
         "--voters",
         type=integer_parser(1, limits.MEMBERS_MAX),
-        default=1,
         metavar="N",
-        help="reject publishes until the new cluster has N voters (default: %(default)s)",
+        help="reject publishes until the new cluster has N voters (default: as many as the backup's cluster)",
     )
     parser.add_argument(
         "--if-none",

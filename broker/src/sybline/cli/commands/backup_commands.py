@@ -27,9 +27,11 @@ from sybline.cli.arguments import UsageError, load_settings_or_raise
 from sybline.cli.connection import load_access
 from sybline.cli.output import CommandResult, format_bytes, format_result, format_table
 from sybline.cli.profiles import ProfileError
+from sybline.cli.prompts import is_confirmed
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.cli.signals import StoppedBySignal, on_interrupt, run_until_stopped
 from sybline.util.process import set_mmap_threshold
+from sybline.util.shell import format_command
 from sybline.util.text import escape_controls
 
 _PROGRESS_S: Final = 2.0
@@ -210,14 +212,23 @@ def _prune(repository: Repository, arguments: Namespace) -> CommandResult:
             f"nothing was deleted, because the cluster of backup {unknown.id} is unknown: {unknown.read().problem}"
         )
     uids |= repository.uids_with_chunks() - history.group_by_cluster_uid(everything).keys()
-    results, policy = [], _read_retention_policy(arguments)
-    for uid in sorted(uids):
-        pruning = Pruning(repository, uid, _print_notice)
+    policy = _read_retention_policy(arguments)
+    if arguments.dry_run or not arguments.yes:
+        prunings = [Pruning(repository, uid, _print_notice) for uid in sorted(uids)]
+        expired = [replace(each.result, deleted=each.find_deletable_backups(policy)) for each in prunings]
         if arguments.dry_run:
-            results.append(replace(pruning.result, deleted=pruning.find_deletable_backups(policy)))
-        else:
-            results.append(pruning.run(policy))
-    return _describe_pruned(results, is_dry_run=arguments.dry_run)
+            return _describe_pruned(expired, is_dry_run=True)
+        _confirm_deletion([backup for each in expired for backup in each.deleted])
+    return _describe_pruned([Pruning(repository, uid, _print_notice).run(policy) for uid in sorted(uids)])
+
+
+def _confirm_deletion(backups: Sequence[ListedBackup]) -> None:
+    if not backups:
+        return
+    ids = sorted({each.id for each in backups})
+    named = f"{len(ids):,} backups, from {ids[0]} to {ids[-1]}" if ids[1:] else f"backup {ids[0]}"
+    if not is_confirmed(f"Delete {named}?"):
+        raise BackupError("nothing was done")
 
 
 def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
@@ -230,8 +241,10 @@ def _delete(repository: Repository, arguments: Namespace) -> CommandResult:
     if pinned := [each.id for each in chosen if prunings[each.cluster_uid].status_markers.has(each.id, "pinned")]:
         raise BackupError(
             "pinned backups cannot be deleted, so nothing was deleted; "
-            f"first run `sybline backup unpin {' '.join(pinned)}`"
+            f"first run `{format_command('sybline', 'backup', 'unpin', *pinned)}`"
         )
+    if not arguments.yes:
+        _confirm_deletion(chosen)
     return _describe_pruned([prunings[uid].delete(backups) for uid, backups in groups.items()])
 
 
@@ -311,6 +324,8 @@ def _restore(repository: Repository, arguments: Namespace) -> CommandResult:
         f"{done}: {member.data_dir} is member {result['member']} of the new cluster {member.cluster_id}.\n"
         "Start it, then add members with empty directories: sybline members add HOST:PORT."
     )
+    if result["voters"] > 1:
+        text += f"\nIt accepts publishes once it has {result['voters']} voters. For fewer, restore with --voters."
     return CommandResult(result, text)
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult
+from sybline.cli.runner import confirm_losses
 from sybline.definitions.batches import extra_timeout_s
 from sybline.definitions.changes import ChangePlan
 from sybline.definitions.execution import make_change
@@ -74,7 +75,7 @@ async def apply(client: MemberClient, arguments: Namespace) -> CommandResult:
             "nothing was changed"
         )
     if not arguments.confirmed:  # Otherwise, they came with the question.
-        await _print_effects_on_queues(client, arguments, plan, with_matches=False)
+        confirm_losses(arguments, await _describe_effects_on_queues(client, arguments, plan, with_matches=False))
     await _apply_changes(client, arguments, plan)
     return CommandResult([change.text for change in changes], _format_changes(changes) or "nothing to change")
 
@@ -83,8 +84,10 @@ async def import_rabbitmq_definitions(client: MemberClient, arguments: Namespace
     """Import the missing objects from a RabbitMQ definitions export, and return the changes and the report."""
     plan, converted = await _plan_import(client, arguments, arguments.logins, is_dry_run=arguments.dry_run)
     changes = plan.changes
-    await _print_effects_on_queues(client, arguments, plan, with_matches=arguments.dry_run)
-    if not arguments.dry_run:
+    if arguments.dry_run:
+        await _print_effects_on_queues(client, arguments, plan, with_matches=True)
+    else:
+        confirm_losses(arguments, await _describe_effects_on_queues(client, arguments, plan, with_matches=False))
         await _apply_changes(client, arguments, plan)
     report = build_import_report(arguments.export, converted, arguments.traffic)
     vhosts = [name for name, queues in converted.queues.items() if queues] or [*converted.queues]
@@ -105,9 +108,15 @@ async def import_rabbitmq_definitions(client: MemberClient, arguments: Namespace
 async def _print_effects_on_queues(
     client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool
 ) -> None:
-    call = _build_caller(client, arguments, extra_s=max(map(extra_timeout_s, plan.previews), default=0))
-    lines = await describe_effects_on_queues(call, plan, CommandFailed, with_matches=with_matches)
+    lines = await _describe_effects_on_queues(client, arguments, plan, with_matches=with_matches)
     print_diagnostics(map(escape_controls, lines))
+
+
+async def _describe_effects_on_queues(
+    client: MemberClient, arguments: Namespace, plan: ChangePlan, *, with_matches: bool
+) -> list[str]:
+    call = _build_caller(client, arguments, extra_s=max(map(extra_timeout_s, plan.previews), default=0))
+    return await describe_effects_on_queues(call, plan, CommandFailed, with_matches=with_matches)
 
 
 async def _apply_changes(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:

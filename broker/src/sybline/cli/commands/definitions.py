@@ -81,6 +81,7 @@ def _add_import(actions: Any) -> None:
     )
     parser.add_argument("--guest", action="store_true", help="also import guest, who can then log in from any address")
     parser.add_argument("--dry-run", action="store_true", help="show the changes and the report, and change nothing")
+    add_confirmation(parser)
     parser.set_defaults(prepare=_read_export)
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from sybline.cli.arguments import choice_kwargs, parse_int32, print_diagnostics, require_utf8
 from sybline.cli.command_groups import CommandGroup, argument
-from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
+from sybline.cli.commands.previews import add_preview_flags, confirm_change, dry_run
 from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table
@@ -59,7 +59,7 @@ _DEFINITION: Final = (
     argument("--apply-to", **choice_kwargs(tuple(APPLY_TO)), help="default: all, or queues for an operator policy"),
     argument("--priority", type=parse_int32, default=0, metavar="N", help="default: %(default)s"),
     _OPERATOR,
-    DRY_RUN,
+    add_preview_flags,
 )
 
 
@@ -99,7 +99,7 @@ async def _set(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.PutPolicyRequest(policy=policy)
     if arguments.dry_run:
         return await dry_run(client, put_policy=request)
-    await print_change_preview(client, put_policy=request)
+    await confirm_change(client, arguments, put_policy=request)
     await client.call_with_retries("Vhosts.PutPolicy", request)
     definition = json.loads(policy.definition)
     print_diagnostics(ack_preconditions(key for key, value in definition.items() if value), kind="note: ")
@@ -118,12 +118,14 @@ async def _print_flow_control_warnings(client: MemberClient, policy: pb.Policy) 
             )
 
 
-@POLICIES.command("delete", "delete a policy; its queues return to their own options", _NAME, _OPERATOR, DRY_RUN)
+@POLICIES.command(
+    "delete", "delete a policy; its queues return to their own options", _NAME, _OPERATOR, add_preview_flags
+)
 async def _delete(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.DeletePolicyRequest(name=arguments.name, operator=arguments.operator)
     if arguments.dry_run:
         return await dry_run(client, delete_policy=request)
-    await print_change_preview(client, delete_policy=request)
+    await confirm_change(client, arguments, delete_policy=request)
     named = f"{_policy_kind_label(is_operator=request.operator)} {request.name}"
     missing = f"{named} does not exist in {describe_current_vhost(client)}"
     return await delete_if_exists(client, "Vhosts.DeletePolicy", request, done=f"{named} is deleted", missing=missing)

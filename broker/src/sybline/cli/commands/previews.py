@@ -1,21 +1,26 @@
 """Previews how a change of options or policies affects the messages in queues."""
 
+from argparse import ArgumentParser, Namespace
 from typing import Any, Final
 
 import grpc
 
 from sybline.cli.arguments import print_diagnostics
-from sybline.cli.command_groups import argument
 from sybline.cli.member_client import CallFailed, MemberClient
 from sybline.cli.output import CommandResult
+from sybline.cli.runner import add_confirmation, confirm_losses
 from sybline.client.previews import describe_losses
 from sybline.util.text import escape_controls
 from sybline.v1 import vhosts_pb2 as pb
 
-DRY_RUN: Final = argument(
-    "--dry-run", action="store_true", help="show how many messages would be deleted, and change nothing"
-)
 _METHOD: Final = "Vhosts.ApplyChanges"
+
+
+def add_preview_flags(parser: ArgumentParser) -> None:
+    """Add the flags of a change that may delete messages."""
+    text = "show how many messages would be deleted, and change nothing"
+    parser.add_argument("--dry-run", action="store_true", help=text)
+    add_confirmation(parser)
 
 
 async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
@@ -25,13 +30,13 @@ async def dry_run(client: MemberClient, **change: Any) -> CommandResult:
     return CommandResult(preview, "\n".join([*map(escape_controls, lines), "This was a dry run; nothing was changed."]))
 
 
-async def print_change_preview(client: MemberClient, **change: Any) -> None:
-    """Print the `dry_run` preview of an upcoming change to standard error."""
+async def confirm_change(client: MemberClient, arguments: Namespace, **change: Any) -> None:
+    """Print the `dry_run` preview of an upcoming change to standard error, and ask if it deletes messages."""
     try:
         preview = await client.call_with_retries(_METHOD, pb.ApplyChangesRequest(changes=[change], dry_run=True))
     except CallFailed as error:
         if error.code in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
             raise
         return  # The change itself reports any other error.
+    confirm_losses(arguments, describe_losses(preview))
     print_diagnostics(escape_controls(each.text) for each in preview.policies)
-    print_diagnostics(map(escape_controls, describe_losses(preview)), kind="warning: ")

@@ -12,7 +12,7 @@ from sybline.cli.commands import job_figures, job_history, job_page, purging, qu
 from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import add_group_flag, change_group, list_overrides
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
-from sybline.cli.commands.previews import DRY_RUN, dry_run, print_change_preview
+from sybline.cli.commands.previews import add_preview_flags, confirm_change, dry_run
 from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
 from sybline.cli.commands.queue_texts import (
     NOBODY,
@@ -147,7 +147,7 @@ async def _create(client: MemberClient, arguments: Namespace) -> CommandResult:
         action=BooleanOptionalAction,
         help="give it a dead-letter queue, an attempt limit and fair groups, unless it or a policy sets them",
     ),
-    DRY_RUN,
+    add_preview_flags,
 )
 async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     options = _read_options(arguments)
@@ -165,7 +165,7 @@ async def _update(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ConfigureQueueRequest(name=arguments.name, options=options.specified())
     if arguments.dry_run:
         return await dry_run(client, configure_queue=request)
-    await print_change_preview(client, configure_queue=request)
+    await confirm_change(client, arguments, configure_queue=request)
     queue = await _call_and_print_warnings(client, "Queues.ConfigureQueue", request)
     _print_ack_preconditions(options)
     return CommandResult(queue, describe_queue(queue))
@@ -356,7 +356,13 @@ QUEUES.command(
     _IDS,
     argument("--delay", required=True, metavar="DURATION", help="they are due after this time from now, such as 2h"),
 )(waiting_jobs.reschedule)
-QUEUES.command("cancel", "delete the waiting message with a unique key", _NAME, _UNIQUE_KEY)(waiting_jobs.cancel)
+QUEUES.command(
+    "cancel",
+    "delete the waiting message with a unique key",
+    _NAME,
+    _UNIQUE_KEY,
+    confirm="Delete the waiting message with this key from queue {name}?",
+)(waiting_jobs.cancel)
 QUEUES.command("free-key", "free a unique key, and keep its messages", _NAME, _UNIQUE_KEY)(waiting_jobs.free_key)
 
 
