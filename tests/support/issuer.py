@@ -74,8 +74,8 @@ class Issuer:
         return jwt.api_jws.encode(payload, jwt.Key.load(*self.keys[self.kid]), headers={"kid": self.kid, **headers})
 
     def as_provider(self) -> dict[str, str]:
-        """Return the section `oidc` of a member that trusts it."""
-        return {"issuer": self.url, "audience": AUDIENCE, "ca_file": str(self.ca_file)}
+        """Return the section `oidc` of a member that trusts it and its scopes."""
+        return {"issuer": self.url, "audience": AUDIENCE, "ca_file": str(self.ca_file), "scope_permissions": "true"}
 
     def environment(self) -> dict[str, str]:
         """Return the same as variables."""

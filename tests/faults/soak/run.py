@@ -78,6 +78,7 @@ class Soak:
         settings = issuer.environment() | {f"SYBLINE_TLS__{key}": tls[key] for key in tls}
         trust = Trust(b"".join(each.pem for each in self.authorities))
         self.environment = {"PYTHONPATH": str(ROOT), timers.RECORD: os.environ[timers.RECORD]}
+        settings["SYBLINE_REST__ORIGINS"] = "*"
         self.cluster = self._build_cluster("cluster", settings, trust=trust, amqp=True)
         self.url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(self.cluster.addresses)}"
         self.amqp_urls = [*map(self.cluster.amqp_url, self.cluster.members)]

@@ -94,9 +94,8 @@ async def test_documented_nginx_configurations_work(tmp_path: Path) -> None:
         assert [each["path"] for each in await page.context.cookies()] == ["/"]
 
         await page.goto(f"http://{HOST}:{plain}/")
-        await expect(page.locator("form [role=alert]")).to_contain_text(
-            "--https, but this page was opened by plain HTTP"
-        )
+        await expect(page.get_by_role("alert")).to_contain_text("This page was opened by plain HTTP")
+        await expect(page.get_by_label("Password")).to_have_count(0)
 
 
 async def test_common_proxy_setups_work_over_http_and_reject_cross_origin_writes(tmp_path: Path) -> None:

@@ -42,3 +42,9 @@ async def test_user_logs_in_and_calls_the_rest_api_from_a_browser(tmp_path: Path
             await expect(page.get_by_label("curl command")).to_contain_text("-H 'syb-vhost: no%2Fwhere'")
             await page.get_by_role("button", name="Send").click()
             await expect(page.get_by_label("Response")).to_contain_text("VHOST_NOT_FOUND")
+
+            own = f"http://127.0.0.1:{cluster[1].http_port}/api/v1/"
+            foreign = await open_page(browser, own.replace("127.0.0.1", "localhost"))
+            await foreign.goto("openapi.json")
+            script = "url => fetch(url).then((response) => response.status, () => 'blocked')"
+            assert [await foreign.evaluate(script, url) for url in (foreign.url, own)] == [200, "blocked"]

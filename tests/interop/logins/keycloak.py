@@ -97,7 +97,7 @@ def read_recipe(provider: str, console: str) -> tuple[dict[str, Any], dict[str, 
     assert f"Keycloak {VERSION}" in page
     page = page.replace("https://login.example.com", provider).replace("https://console.example.com/", console)
     imported, settings, command = re.findall(r"```\w+\n(.*?)```", page, flags=re.DOTALL)[:3]
-    arguments = command.replace("--https", "").split()[1:]  # The test has no proxy.
+    arguments = command.split()[1:]
     return json.loads(imported), yaml.safe_load(settings)["oidc"], arguments
 
 
@@ -161,7 +161,7 @@ async def test_documented_keycloak_setup_grants_access_only_to_the_mapped_group(
                 await page.reload()
                 await expect(page.locator("form.login")).to_be_visible()
 
-            # The mistake that the manual warns of.
+            # The provider gives this scope to everybody, and by default it grants nothing.
             scope = {"id": "granting", "name": GRANTING, "protocol": "openid-connect"}
             await keycloak.call("POST", "/acme/client-scopes", scope)
             client = await keycloak.find_id("clients?clientId=sybline-console")
@@ -176,4 +176,4 @@ async def test_documented_keycloak_setup_grants_access_only_to_the_mapped_group(
                 await keycloak.call("PUT", f"/acme/users/{ann}", {"enabled": False})
                 await expect(page.locator("form.login")).to_contain_text("invalid_grant")
         logs = capfd.readouterr().err + member.log_text()
-    assert [each in logs for each in (f"{GRANTING} grants permissions", "sign_on_failed", "eyJ")] == [True, True, False]
+    assert [each in logs for each in ("sign_on_failed", "eyJ")] == [True, False]

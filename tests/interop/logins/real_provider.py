@@ -42,7 +42,7 @@ class Scene:
         # Two host names make two sites, as cookies see it.
         self.issuer, self.console = f"https://127.0.0.1:{self._port}", f"http://localhost:{self.console_port}/mq/"
         oidc = {"ISSUER": self.issuer, "AUDIENCE": "sybline", "CA_FILE": str(self.ca), "ROLES": "ops=ROOT"}
-        settings = {f"SYBLINE_OIDC__{key}": value for key, value in oidc.items()}
+        settings = {f"SYBLINE_OIDC__{key}": value for key, value in (oidc | {"SCOPE_PERMISSIONS": "true"}).items()}
         self.cluster = Cluster(directory / "cluster", members=1, amqp=True, settings=STEADY | settings)
 
     def provider(self) -> contextlib.AbstractAsyncContextManager[None]:

@@ -42,7 +42,7 @@ class HttpListeners:
         self._settings = settings = live.effective  # as of the start
         self.rest = RestApi(
             api.dispatch,
-            origins=[origin.strip() for origin in settings.rest.origins.split(",")],
+            origins=[origin.strip() for origin in settings.rest.origins.split(",") if origin],
             needs_certificate=settings.tls.enabled and settings.tls.client_auth == "required",
             request_bytes_max=api.request_bytes_max,
             more=definition_routes,

@@ -295,7 +295,7 @@ class OidcSection(Section):
         default=None, description="CA bundle that verifies the provider. Defaults to the system CAs."
     )
     scope_permissions: values.Flag = Field(
-        default=True, description="Whether scopes give permissions and tags. Otherwise only groups and bound users do."
+        default=False, description="Whether scopes give permissions and tags. Otherwise only groups and bound users do."
     )
     scope_prefix: values.ClaimText = Field(
         default="",
@@ -402,7 +402,7 @@ class RestSection(Section):
         "get 503.",
     )
     origins: values.Origins = Field(
-        default="*", description="Origins that may call the REST API from a browser (CORS)."
+        default="", description="Foreign origins whose web pages may call the REST API (CORS)."
     )
 
 

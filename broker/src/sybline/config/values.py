@@ -128,7 +128,7 @@ def _parse_bytes(value: object) -> object:
 
 
 def _check_origins(text: str) -> str:
-    if text != "*" and not all(_ORIGIN.fullmatch(origin.strip()) for origin in text.split(",")):
+    if text not in ("", "*") and not all(_ORIGIN.fullmatch(origin.strip()) for origin in text.split(",")):
         raise ValueError("origins must be '*' or a comma-separated list of http(s)://HOST[:PORT]")
     return text
 

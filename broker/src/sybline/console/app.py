@@ -103,7 +103,7 @@ class Console:
         Args:
             gateway: Reaches the members.
             clock: Times the samples of the charts.
-            is_secure: Browsers must use HTTPS. Without it, the cookie is still Secure for those that do.
+            is_secure: Logins need HTTPS, except on loopback.
             name: The name of the cluster on the pages. Default: the cluster id that the members report.
             sign_on: The provider for single sign-on, if there is one.
         """
@@ -113,7 +113,7 @@ class Console:
         self._scan_turn = asyncio.Lock()
         self._is_secure = is_secure
         self._name = name
-        self._sign_on = None if sign_on is None else SignOnRoutes(SingleSignOn(sign_on, clock), gateway, self._cookie)
+        self._sign_on = sign_on and SignOnRoutes(SingleSignOn(sign_on, clock), gateway, self._cookie_for_login)
 
     def build_app(self) -> Starlette:
         """Return the application."""
@@ -158,16 +158,16 @@ class Console:
         )
 
     # --- the session ---
-    def _cookie(self, request: Request) -> SessionCookie:
-        return find_cookie(request.headers, requires_https=self._is_secure)
+    def _cookie_for_login(self, request: Request) -> SessionCookie:
+        if problem := self._https_required_message(request):
+            raise CallError("INVALID_ARGUMENT", TrustedText(problem), "HTTPS_REQUIRED")
+        return find_cookie(request.headers)
 
     def _https_required_message(self, request: Request) -> str:
         return https_required_message(request.headers) if self._is_secure else ""
 
     async def _log_in(self, request: Request) -> Response:
-        if problem := self._https_required_message(request):
-            return JSONResponse({"message": problem, "reason": "HTTPS_REQUIRED"}, status_code=400)
-        cookie = self._cookie(request)
+        cookie = self._cookie_for_login(request)
         token = await self._gateway.log_in(*await _read_login(request))
         response = JSONResponse({})
         response.set_cookie(cookie.name, token, **cookie.attributes)
@@ -181,7 +181,7 @@ class Console:
             with contextlib.suppress(grpc.aio.AioRpcError):
                 await session.call("LogOut", mq_pb2.LogOutRequest())
         response = JSONResponse({})
-        cookie = self._cookie(request)
+        cookie = find_cookie(request.headers)
         response.delete_cookie(cookie.name, **cookie.attributes)
         _delete_refresh_cookie(request, response, cookie)
         return response
@@ -215,7 +215,7 @@ class Console:
         )
 
     def _session(self, request: Request) -> UserSession:
-        token = request.cookies.get(self._cookie(request).name, "")
+        token = request.cookies.get(find_cookie(request.headers).name, "")
         vhost = request.query_params.get(_VHOST, "")
         return UserSession(self._gateway, token if token.isascii() and token.isprintable() else "", vhost)
 

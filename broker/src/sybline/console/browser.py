@@ -44,7 +44,12 @@ class SessionCookie:
     attributes: CookieAttributes
 
 
-def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
+def _find_base_url(headers: Headers) -> str:
+    scheme = _first_forwarded(headers, "x-forwarded-proto") or "http"
+    return headers.get(BASE_HEADER) or f"{scheme}://{headers.get('host', '')}/"
+
+
+def find_cookie(headers: Headers) -> SessionCookie:
     """Return the session cookie for the base URL that the browser uses.
 
     Browsers send a cookie to all ports of a host and to all paths below its own. So port and path are part of the name;
@@ -53,8 +58,7 @@ def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
     Raises:
         CallError: The base URL is malformed.
     """
-    scheme = _first_forwarded(headers, "x-forwarded-proto") or "http"
-    base = headers.get(BASE_HEADER) or f"{scheme}://{headers.get('host', '')}/"
+    base = _find_base_url(headers)
     try:
         url = urlsplit(base)
         port = url.port
@@ -62,7 +66,7 @@ def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
         raise invalid("request", f"the header {BASE_HEADER} or Host has no valid address: {{}}", base) from error
     if not _COOKIE_PATH.fullmatch(url.path):
         raise invalid("request", f"the header {BASE_HEADER} or Host has no valid path: {{}}", base)
-    is_secure, is_root = requires_https or url.scheme == "https", url.path == "/"
+    is_secure, is_root = url.scheme == "https", url.path == "/"
     name = "sybline" if port is None else f"sybline-{port}"
     if not is_root:
         name += f"-{zlib.crc32(url.path.encode()):08x}"
@@ -72,14 +76,14 @@ def find_cookie(headers: Headers, *, requires_https: bool) -> SessionCookie:
 
 
 def https_required_message(headers: Headers) -> str:
-    """Return an error message if plain HTTP would make the browser drop a Secure cookie, else ""."""
-    base = headers.get(BASE_HEADER) or headers.get("origin", "")
+    """Return an error message if the browser's credentials would cross a network in plain HTTP, else ""."""
+    base = _find_base_url(headers)
     found = re.match(r"http://(\[[^\]]*\]|[^:/]*)", base)
-    if found is None or _is_loopback(found[1].strip("[]")):  # Browsers trust loopback, as in `kubectl port-forward`.
+    if found is None or _is_loopback(found[1].strip("[]")):  # As with `kubectl port-forward`.
         return ""
     return (
-        f"This console was started with --https, but this page was opened by plain HTTP ({quote(base)}), so the "
-        "browser would drop the session cookie. Open it by HTTPS, or start the console without --https."
+        f"This page was opened by plain HTTP ({quote(base)}), so others could read your login. Open it by HTTPS. On a "
+        "network that you trust, start the console with --no-https, or set spec.console.ingress.https to false."
     )
 
 

@@ -8,7 +8,6 @@ import base64
 import hashlib
 import hmac
 import math
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,7 +18,6 @@ from sybline.auth.https import HttpsClient, ProviderError, describe_error
 from sybline.clock import Clock
 from sybline.conventions.identities import is_jwt
 
-_GRANTING: Final = re.compile(r"tag:.|(configure|write|read):.+/")
 _DISCOVERY_S: Final = 300.0
 _REQUESTS_MAX: Final = 16  # Anyone can cause a request to the provider.
 
@@ -39,11 +37,6 @@ class SignOnOptions:
     @property
     def scope(self) -> str:
         return " ".join(dict.fromkeys(("openid", *self.scopes)))
-
-    @property
-    def permission_scopes(self) -> list[str]:
-        """Return the requested OAuth scopes that look like RabbitMQ-style permissions or user tags, with any prefix."""
-        return [each for each in self.scope.split() if _GRANTING.search(each)]
 
 
 class Tokens(NamedTuple):

@@ -70,7 +70,7 @@ def _container(wanted: Wanted) -> Json:
             f"--server={wanted.names.client_host}:{CLIENT_PORT}",
             *certificates,
             *_sso_arguments(wanted),
-            *(["--https"] if spec.console.ingress.https or spec.console.ingress.tls_secret_name else []),
+            "--https" if spec.console.ingress.https or spec.console.ingress.tls_secret_name else "--no-https",
         ],
         **_proxy_environment(wanted),
         "ports": [{"name": "http", "containerPort": PORT, "protocol": "TCP"}],

@@ -25,15 +25,13 @@ class ConsoleIngress(SchemaModel):
         stored_default=None,
     )
     https: bool = field(
-        "Accepts logins over HTTPS only. Set it if the certificate comes from an annotation or a load balancer; "
-        "tlsSecretName implies it.",
-        False,
+        "Accepts logins over HTTPS only. Defaults to true, which tlsSecretName enforces. Set it to false only on a "
+        "network that you trust.",
+        True,
         stored_default=None,
     )
     class_name: ObjectName = field("IngressClass. Defaults to the default class.", "")
-    tls_secret_name: ObjectName = field(
-        "Secret with the certificate for the host. The console then accepts logins over HTTPS only.", ""
-    )
+    tls_secret_name: ObjectName = field("Secret with the certificate for the host.", "")
     annotations: Entries = field("Annotations of the Ingress, for its controller.", {})
 
 

@@ -54,7 +54,11 @@ class Oidc(SchemaModel):
     jwks_url: ClaimText = field("HTTPS address of the provider's public keys, in place of discovery.", "")
     jwks_secret_ref: JwksRef | None = field("Secret with the provider's public keys, in place of discovery.", None)
     ca_secret_ref: CaRef | None = field("Secret with the CAs of the provider. Defaults to those of the image.", None)
-    scope_permissions: bool = field("Whether scopes give permissions. Otherwise only groups and bound users do.", True)
+    scope_permissions: bool = field(
+        "Whether scopes give permissions. Otherwise only groups and bound users do. Defaults to false.",
+        False,
+        stored_default=None,
+    )
     scope_prefix: ClaimText = field("Prefix of the scopes, or none. Defaults to the audience and a dot.", "")
     scopes_claim: ClaimText = field("A claim with further scopes, besides scope.", "")
     username_claim: ClaimText = field("Claim that names a client in listings. Defaults to sub.", "")
@@ -109,9 +113,7 @@ def login_settings(oidc: Oidc | None, accounts: ServiceAccounts) -> dict[str, st
             "roles": ",".join(each.text for each in oidc.roles),
             "extra_audiences": ",".join(oidc.extra_audiences),
             "subject_claims": ",".join(oidc.subject_claims),
-            "scope_permissions": ""
-            if oidc.scope_permissions
-            else "false",  # Writing the default would restart members.
+            "scope_permissions": str(oidc.scope_permissions).lower(),  # The default of 0.11.0's members is true.
         }
         settings |= {f"oidc.{key}": text for key, text in texts.items() if isinstance(text, str) and text}
     if accounts.enabled:

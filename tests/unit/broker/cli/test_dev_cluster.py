@@ -50,11 +50,10 @@ def test_members_get_valid_and_consistent_settings(options: DevOptions) -> None:
     assert len({settings.admin.password.get_secret_value() for settings in every}) == 1
 
 
-def test_guest_flag_conflicts_with_the_all_interfaces_flag_and_restricts_rest_origins(options: DevOptions) -> None:
+def test_guest_flag_conflicts_with_the_all_interfaces_flag(options: DevOptions) -> None:
     with pytest.raises(DevError, match="--guest and --all-interfaces are mutually exclusive"):
         plan(replace(options, with_guest=True, on_all_interfaces=True))
-    first = plan(replace(options, with_guest=True))[0]
-    assert load_settings(None, first.environment).settings.rest.origins == first.http_url
+    plan(replace(options, with_guest=True))
     (options.directory / "has-guest").touch()
     with pytest.raises(DevError, match="start once without --all-interfaces"):
         plan(replace(options, on_all_interfaces=True))

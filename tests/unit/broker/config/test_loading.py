@@ -79,6 +79,10 @@ NEEDS = {  # keys that mean nothing alone
     "tls.peer_key_file": {"tls.peer_cert_file": "/peers/tls.crt"},
     "metrics.require_client_cert": {"tls.enabled": "true"},
     **{key: {"oidc.issuer": "https://a.test", "oidc.audience": "a"} for key in KEYS if key.startswith("oidc.")},
+    **{
+        key: {"oidc.issuer": "https://a.test", "oidc.audience": "a", "oidc.scope_permissions": "true"}
+        for key in ("oidc.scope_prefix", "oidc.scopes_claim")
+    },
     **{key: {"service_accounts.audience": "a"} for key in KEYS if key.startswith("service_accounts.")},
     "tls.login_ca_file": {"tls.enabled": "true"},
     "tls.client_login": {"tls.enabled": "true"},
@@ -153,7 +157,7 @@ VALUES = {  # as written: as shown again
     "oidc.audience_claim": ("client_id", "client_id"),
     "oidc.subject_claims": ("upn,appid", "upn,appid"),
     "oidc.jwks_url": ("https://b.test/keys", "https://b.test/keys"),
-    "oidc.scope_permissions": ("false", "false"),
+    "oidc.scope_permissions": ("true", "true"),
     "oidc.jwks_file": ("FILE", "FILE"),
     "oidc.ca_file": ("FILE", "FILE"),
     "oidc.scope_prefix": ("none", "none"),

@@ -12,6 +12,7 @@ from sybline.client.connections.access import Access
 from sybline.client.job_views import queues as job_queues
 from sybline.console.app import Console
 from sybline.console.gateway import Gateway
+from sybline.console.single_sign_on import SignOnOptions
 from tests.support.api_server import CLUSTER_ID, serving_api
 from tests.support.cluster import ADMIN
 from tests.support.console_requests import LOGIN, ask, log_in
@@ -38,12 +39,10 @@ async def test_consoles_on_different_ports_have_separate_logins(gateway: Gateway
     assert [cookie.key for cookie in cookies] == ["sybline-8080", "sybline-8081"]
 
 
-@pytest.mark.parametrize(("is_secure", "name"), [(False, "sybline"), (True, "__Host-sybline")])
-async def test_cookie_is_http_only_and_same_site(gateway: Gateway, is_secure: bool, name: str) -> None:
-    cookie = await log_in(Console(gateway, ManualClock(), is_secure=is_secure).build_app(), "console.example")
-    assert cookie.key == name
+async def test_cookie_is_http_only_and_same_site(app: Any) -> None:
+    cookie = await log_in(app, "console.example")
+    assert cookie.key == "sybline"
     assert (cookie["httponly"], cookie["samesite"], cookie["path"], cookie["domain"]) == (True, "strict", "/", "")
-    assert bool(cookie["secure"]) is is_secure
 
 
 @pytest.mark.parametrize("path", ["/api/login", "/api/logout", "/api/call/Queues/ListQueues"])
@@ -112,8 +111,16 @@ async def test_with_https_a_login_by_plain_http_works_only_on_loopback(
     gateway: Gateway, host: str, status: int
 ) -> None:
     app = Console(gateway, ManualClock(), is_secure=True).build_app()
-    response = await ask(app, "/api/login", LOGIN, host=host, origin=f"http://{host}")
-    assert (response.status, b"--https" in response.body) == (status, status == 400)
+    for headers in ({}, {"origin": f"http://{host}", "sybline-console": f"http://{host}/"}):
+        response = await ask(app, "/api/login", LOGIN, host=host, **headers)
+        assert (response.status, b"--no-https" in response.body) == (status, status == 400)
+        assert "secure" not in response.headers.get("set-cookie", "").lower(), "Safari drops that even on loopback"
+
+
+async def test_single_sign_on_by_plain_http_is_rejected_too(gateway: Gateway) -> None:
+    app = Console(gateway, ManualClock(), is_secure=True, sign_on=SignOnOptions("https://127.0.0.1:1", "c")).build_app()
+    for route in ("begin", "finish", "refresh"):
+        assert json.loads((await ask(app, f"/api/sso-{route}", b"")).body)["reason"] == "HTTPS_REQUIRED"
 
 
 @pytest.mark.parametrize(("name", "shown"), [("", CLUSTER_ID), ("Production", "Production")])

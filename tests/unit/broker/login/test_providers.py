@@ -103,11 +103,12 @@ async def test_with_scope_permissions_disabled_only_groups_grant_access(tmp_path
         assert "oidc.scope_permissions is false" in site.causes()
 
 
-def test_console_recognizes_oauth_scopes_that_grant_permissions_and_rejects_invalid_oidc_parameters(
-    tmp_path: Path,
-) -> None:
-    scopes = ("mq.tag:administrator", "read:*/*", "read:messages", "api://sybline/use", "profile")
-    assert SignOnOptions("", "", scopes=scopes).permission_scopes == [*scopes[:2]]
+def test_scopes_grant_nothing_by_default() -> None:
+    oidc = {"issuer": "https://login.example", "audience": "a"}
+    assert validate_settings_tree({"development": True, "oidc": oidc}, under="").oidc.scope_permissions is False
+
+
+def test_console_rejects_invalid_oidc_parameters(tmp_path: Path) -> None:
     with Issuer(tmp_path) as provider:
         for each in ("state=1", "audience"):
             with pytest.raises(SystemExit):

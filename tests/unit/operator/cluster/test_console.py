@@ -104,12 +104,17 @@ def test_mutual_tls_requires_a_console_certificate() -> None:
 
 @pytest.mark.parametrize(
     ("more", "path", "is_https"),
-    [({}, "/", False), ({"tlsSecretName": "tls"}, "/", True), ({"https": True, "path": "/a/b/"}, "/a/b", True)],
+    [
+        ({}, "/", True),
+        ({"tlsSecretName": "tls", "https": False}, "/", True),
+        ({"https": False, "path": "/a/b/"}, "/a/b", False),
+    ],
 )
 def test_ingress_path_and_https_setting_reach_the_console(more: Json, path: str, is_https: bool) -> None:
     there = wanted(console={"enabled": True, "ingress": {"host": "console.test", **more}})
     assert ingress(there)["spec"]["rules"][0]["http"]["paths"][0]["path"] == path
-    assert ("--https" in deployment(there)["spec"]["template"]["spec"]["containers"][0]["args"]) is is_https
+    [container] = deployment(there)["spec"]["template"]["spec"]["containers"]
+    assert ("--https" if is_https else "--no-https") in container["args"]
 
 
 def pod(created: str = NOW, **container: Any) -> Json:

@@ -22,10 +22,6 @@ if TYPE_CHECKING:
     from sybline.console.single_sign_on import SignOnOptions
 
 DEFAULT_LISTEN: Final = "localhost:8080"
-_GRANTING_SCOPE: Final = (
-    "sybline: warning: --oidc-scope {} grants permissions, and a provider may give it to everyone who signs on; "
-    "map groups with the members' oidc.roles instead, and set oidc.scope_permissions to false"
-)
 _EXAMPLES: Final = """\
 examples:
   sybline console                                             for the cluster of `sybline dev`
@@ -33,7 +29,7 @@ examples:
   kubectl port-forward svc/orders 2221 & sybline console      for a cluster on Kubernetes
 
 Users log in with their own accounts, and their permissions apply. The process is stateless; restart it at any time.
-It works behind a reverse proxy and under any path without further options. If the proxy serves HTTPS, add --https.
+It works behind a reverse proxy and under any path without further options. Except at localhost, logins need HTTPS.
 """
 
 
@@ -53,7 +49,12 @@ def add_to(commands: Any) -> None:
         metavar="HOST:PORT",
         help="address to listen on (default: %(default)s)",
     )
-    parser.add_argument("--https", action="store_true", help="accept logins only by HTTPS, through a proxy")
+    parser.add_argument(
+        "--https",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="accept logins only at localhost, or by HTTPS through a proxy (default: yes)",
+    )
     parser.add_argument(
         "--name", type=trim, default="", help="name of the cluster on every page (default: its member.cluster_id)"
     )
@@ -141,8 +142,6 @@ def _serve(arguments: argparse.Namespace, access: Access) -> int:
 
     if (sign_on := _load_sso_options(arguments)) is not None:
         configure_logging(level="warning", member=None, stream=sys.stderr)
-        for scope in sign_on.permission_scopes:
-            print(_GRANTING_SCOPE.format(scope), file=sys.stderr, flush=True)
     try:
         run_until_stopped(
             serve(

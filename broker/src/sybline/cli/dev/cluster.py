@@ -135,9 +135,6 @@ def _plan_member(
         "tls.enabled": str(options.with_tls).lower(),
         "tls.directory": str(_tls_path(options) / f"member-{member}"),
     }
-    if options.with_guest and not variables_that_set(("rest.origins",)) & environment.keys():
-        # By default any web page may call REST, and one in the developer's browser could log in as guest.
-        settings["rest.origins"] = f"http{'s' * options.with_tls}://{HOST}:{ports['listen.http_port']}"
     others = variables_that_set((*settings, "listen.rest_port"))  # one port cannot serve several members
     return MemberPlan(
         id=member,

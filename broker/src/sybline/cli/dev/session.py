@@ -269,7 +269,8 @@ async def serving_console(addresses: Sequence[str], ca: Path | None, host: str, 
 
 async def _start_console(access: Access, host: str, port: int) -> tuple[asyncio.Task[None], str]:
     url = asyncio.get_running_loop().create_future()
-    serving = asyncio.create_task(serve(access, f"{host}:{port}", is_secure=False, say=url.set_result))
+    # Without TLS, --all-interfaces asks for passwords in plain text on every port.
+    serving = asyncio.create_task(serve(access, f"{host}:{port}", is_secure=bool(access.tls), say=url.set_result))
     await asyncio.wait({serving, url}, return_when=asyncio.FIRST_COMPLETED)
     if serving.done():
         serving.result()

@@ -173,7 +173,8 @@ export function noteJobs(exist) {
 export const hasSingleSignOn = () => Boolean(user.has_sso);
 
 /** Return why this browser cannot log in; "" if it can. */
-export const loginProblem = () => user.problem || refreshProblem;
+export const httpsProblem = () => user.problem;
+export const loginProblem = () => refreshProblem;
 
 /** Forget the user, but not the cluster. */
 export const forget = () => localStorage.setItem(ME, JSON.stringify({ ...NOBODY, cluster: user.cluster }));

@@ -1,6 +1,6 @@
 // The login. The token stays in a cookie that no script can read.
 import { BASE } from "./address.js";
-import { clusterName, hasSingleSignOn, identify, loginProblem, parse, send } from "./api.js";
+import { clusterName, hasSingleSignOn, httpsProblem, identify, loginProblem, parse, send } from "./api.js";
 import { h, setText } from "./dom.js";
 
 const NO_COOKIE =
@@ -33,6 +33,9 @@ export async function finishSignOn() {
 }
 
 export function loginPage(main, done) {
+  const title = h("h1", clusterName() ? `Log in to ${clusterName()}` : "Log in");
+  // A form would send the password before the console could refuse it.
+  if (httpsProblem()) return main.append(h("div.card.login", title, h("p.warn", { role: "alert" }, httpsProblem())));
   const user = h("input", { name: "user", autocomplete: "username", required: true });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
   const problem = h("p.warn", { role: "alert" }, signOnProblem || loginProblem());
@@ -54,7 +57,7 @@ export function loginPage(main, done) {
     h(
       "form.card.login",
       { onsubmit: logIn },
-      h("h1", clusterName() ? `Log in to ${clusterName()}` : "Log in"),
+      title,
       h("label", "User", user),
       h("label", "Password", password),
       problem,
