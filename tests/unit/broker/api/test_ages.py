@@ -22,7 +22,7 @@ async def test_only_what_began_before_a_downtime_is_older_by_it(api, client):
     await call("ConfigureQueue", options={"paused": True})
     api.clock.now_s += 0.1
     api.log.apply(SetClock(HOUR_MS))
-    await publish_frame(client, frame(1, b"after"))
+    await publish_frame(client, frame(2, b"after"))
 
     assert [each.age_ms // HOUR_MS for each in (await call("PeekMessages")).messages] == [1, 0]
     queue = (await call("GetQueue")).queue
