@@ -6,7 +6,7 @@ fail, and returns the reply (C-9).
 """
 
 from collections.abc import Callable
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 
@@ -38,5 +38,14 @@ class TermStart(Struct, array_like=True, frozen=True):
     origin: int
 
 
+class LogGaps(Struct, array_like=True, frozen=True):
+    """What forced recoveries have lost of the log; see `gaps/replay.py`."""
+
+    entries: int
+    replayed_term: int  # While the entries after a gap are replayed, the term of the last one. Otherwise 0.
+    first_queue: int  # Meanwhile, queue numbers from this one on may have meant other queues.
+
+
+NO_GAPS: Final = LogGaps(0, 0, 0)
 Effect: TypeAlias = Callable[[], AnyReply]
 Decision: TypeAlias = AnyReply | Effect
