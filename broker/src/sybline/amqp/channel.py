@@ -27,7 +27,7 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
+from sybline.amqp_codec.extensions import EARLY_RETURNS_PROPERTY, ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.jobs.endings import Ending
@@ -37,7 +37,9 @@ from sybline.service.amqp_model.errors import FAILURES, AmqpError, Failure, Repl
 from sybline.service.amqp_model.names import strip_line_breaks
 from sybline.service.amqp_model.queues import QueueMethods
 from sybline.service.validation import check_queue_order
-from sybline.state_machine.replies import Rejected
+from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.permissions.messages import Publish
+from sybline.state_machine.replies import Reason, Rejected
 
 NO_METHOD: Final = bytes(ID_BYTES)
 _PUBLISH_IDS: Final = IDS[methods.BasicPublish]
@@ -244,6 +246,9 @@ class AmqpChannel:
         message = self._content.take_message(self, self._published, body)
         if self._transaction is not None:
             self._transaction.add_message(message)
+        elif message.delivery_options.delay_ms and self._would_be_held_in_vain(message):
+            self._connection.intake.waiting_bytes += message.held_bytes
+            self._hold(partial(self._return_if_unroutable, message))
         elif self.consumers.tags.last and self._order.must_publish_wait(message):
             self._connection.intake.waiting_bytes += message.held_bytes
             self._hold(partial(self._publish_after_acks, message))
@@ -254,6 +259,26 @@ class AmqpChannel:
         await self.consumers.wait_until_settled()
         self._connection.intake.waiting_bytes -= message.held_bytes
         self._publisher.add(message)
+
+    def _would_be_held_in_vain(self, message: PendingPublish) -> bool:
+        """Return whether a delayed exchange may take a message that has no route, and whose sender wants to know."""
+        target, vhost = message.target, self._client.vhost()
+        is_wanted = target.method.mandatory and self._client.properties.get(EARLY_RETURNS_PROPERTY)
+        if not (is_wanted and vhost.has_delayed_exchanges):
+            return False
+        return vhost.queues_of(*target.destination, vhost.routing_headers(*target.destination, message.headers)) == ()
+
+    async def _return_if_unroutable(self, message: PendingPublish) -> None:
+        """Decide after the earlier confirms, and with the bindings that other members have made."""
+        await self._wait_for_pending_commits()
+        await self._client.catch_up()
+        self._connection.intake.waiting_bytes -= message.held_bytes
+        key, exchange = message.target.destination
+        check = Publish(Action.SUBMIT_BATCHED_MESSAGES, exchange, key)
+        if self._would_be_held_in_vain(message) and self._client.machine().decide(self._client.login, check) is None:
+            self._publisher.report_rejection(message, Rejected(Reason.UNROUTABLE))
+        else:
+            self._publisher.add(message)
 
     def confirm(self, tag: int) -> None:
         """Ack the published messages up to this tag."""

@@ -29,6 +29,8 @@ PING_CAPABILITY: Final = "sybline.ping"
 # If it pings, it also gets connection.unblocked during a slow upload.
 NOTICES_PROPERTY: Final = "sybline.notices"
 NACK_REASON_CODE: Final = 506
+# For a client with this property, a delayed exchange returns a mandatory message that would reach no queue now.
+EARLY_RETURNS_PROPERTY: Final = "sybline.early-returns"
 # The member knows the next name. A worker's client property of this name is a table: its secret `worker`, and the
 # number of the `connection`.
 RESUME_CAPABILITY: Final = "sybline.resume"
