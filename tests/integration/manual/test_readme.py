@@ -77,7 +77,7 @@ class Reader(ExitStack):
 
 
 async def send_twice_and_crash(reader: Reader, cluster: Cluster) -> None:
-    assert reader.take_commands("unique") == reader.take_commands("fsynced") == []
+    assert reader.take_commands("burst") == reader.take_commands("fsynced") == []
     await reader.type(reader.sending)
     await reader.type(reader.sending)
     cluster.kill_all()
