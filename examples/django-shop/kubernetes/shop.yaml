@@ -59,10 +59,10 @@ spec:
           env:
             - name: AMQP_URL
               valueFrom: {secretKeyRef: {name: shop-worker, key: SYB_AMQP_URL}}
-            - {name: AMQP_CA_FILE, value: /etc/sybline/ca.crt}
+            - name: SYB_CA
+              valueFrom: {secretKeyRef: {name: shop-worker, key: SYB_CA}}
             - {name: SHOP_DATABASE, value: /database/shop.db}
           volumeMounts:
-            - {name: ca, mountPath: /etc/sybline, readOnly: true}
             - {name: database, mountPath: /database}
             - {name: tmp, mountPath: /tmp}
           resources:
@@ -77,10 +77,6 @@ spec:
           # Every worker also schedules.
           command: [celery, --app=shop, worker, --beat, --concurrency=2, --loglevel=INFO]
       volumes:
-        - name: ca
-          secret:
-            secretName: shop-worker
-            items: [{key: SYB_CA, path: ca.crt}]
         - name: database
           persistentVolumeClaim: {claimName: shop-database}
         - {name: tmp, emptyDir: {}}

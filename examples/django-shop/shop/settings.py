@@ -2,7 +2,6 @@
 
 import os
 import secrets
-import ssl
 from pathlib import Path
 
 from kombu import Queue
@@ -28,5 +27,3 @@ CELERY_TASK_DEFAULT_QUEUE = "shop"
 CELERY_TASK_QUEUES = [Queue(name, routing_key=name) for name in ("shop", "payments", "exports")]
 CELERY_TASK_ROUTES = {"shop.tasks.charge": {"queue": "payments"}, "shop.tasks.export_orders": {"queue": "exports"}}
 CELERY_BEAT_SCHEDULE = {"unpaid-orders": {"task": "shop.tasks.count_unpaid", "schedule": 10}}
-if ca := os.environ.get("AMQP_CA_FILE"):  # With amqps:// alone, Celery verifies nothing.
-    CELERY_BROKER_USE_SSL = {"ca_certs": ca, "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": None}

@@ -39,7 +39,7 @@ def update_report(merchant: str) -> int:
 
 @shared_task(unique=True)
 def sync_stock() -> None:
-    """Ask the warehouse for its stock. During an incident it does not answer, and this task hangs."""
+    """Poll the warehouse for its stock. During an incident this task hangs, and the next polls must not pile up."""
     while settings.INCIDENT.exists():
         time.sleep(0.5)
 
