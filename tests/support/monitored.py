@@ -87,6 +87,9 @@ class Machine:
     def session_count(self) -> int:
         return self._sessions
 
+    def table_sizes(self) -> dict[str, tuple[int, int]]:
+        return {"idempotency keys": (7, 300_000)}
+
 
 STATUS = ReplicationStatus(
     member=1,

@@ -45,6 +45,7 @@ from sybline.state_machine.metadata.header_values import has_cc_keys
 from sybline.state_machine.metadata.unique_rules import REPLACE_NAME
 from sybline.state_machine.queues.enqueue.publishing import WITHOUT_ROOM
 from sybline.state_machine.replies import Enqueued, PartlyEnqueued, Reason, Rejected, Resent
+from sybline.state_machine.table_shares import is_table_full
 
 _BATCH_BYTES: Final = 1 * limits.MIB  # A batch ends with the message that exceeds this.
 _BATCH_MESSAGES_MAX: Final = limits.MARKED_ROWS_MAX
@@ -325,9 +326,9 @@ class AmqpPublisher:
             if rejected is None:
                 message.origin.confirm(message.tag)
             else:
-                self._report_rejection(message, rejected)
+                self.report_rejection(message, rejected)
 
-    def _report_rejection(self, message: PendingPublish, rejected: Rejected) -> None:
+    def report_rejection(self, message: PendingPublish, rejected: Rejected) -> None:
         origin = message.origin
         if rejected.reason is Reason.DUPLICATE:
             if _wants_duplicate_returned(message):
@@ -343,7 +344,7 @@ class AmqpPublisher:
                 fields = encode_table(dict(zip(ScheduleState._fields, rejected.values, strict=True)))
                 self._send_basic_return(message, CLAIM_DENIED, join_properties({"headers": fields}))
             origin.confirm(message.tag)
-        elif rejected.reason is Reason.SKIPPED or (message.tag and rejected.reason in _NACKED):
+        elif rejected.reason is Reason.SKIPPED or (message.tag and _is_nacked(rejected)):
             if message.producer and message.tag and origin.is_open and self._client.properties.get(NOTICES_PROPERTY):
                 text = rejection_error(rejected).text.encode()[:_REPLY_TEXT_BYTES_MAX].decode(errors="ignore")
                 self._send_basic_return(structs.replace(message, body=b""), text, code=NACK_REASON_CODE)
@@ -360,6 +361,10 @@ class AmqpPublisher:
         properties = properties or read_properties(message.headers)
         append_message(chunks, message.origin.number, method, properties, message.body, wire.frame_bytes_max)
         wire.reply(b"".join(chunks))
+
+
+def _is_nacked(rejected: Rejected) -> bool:
+    return rejected.reason in _NACKED or is_table_full(rejected)
 
 
 def _wants_duplicate_returned(message: PendingPublish) -> bool:

@@ -370,6 +370,7 @@ class MemberProcess:
             settings=self._common,
             definitions=definitions,
             dispatch=self._api.dispatch,
+            spare_bytes=lambda: self._member.resources.memory_spare_bytes,
         )
         drift_check = PasswordDriftCheck(
             definitions, leads=self._is_leader, machine=lambda: self._member.machine, hasher=self._hasher

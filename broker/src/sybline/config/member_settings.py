@@ -13,7 +13,7 @@ from sybline.replication.pressure import Watermarks
 from sybline.replication.raft.checkpointing import CheckpointThresholds
 from sybline.replication.raft.timing import Timing
 from sybline.storage.journal import JournalOptions
-from sybline.util.memory_budget import IDLE_BYTES, MAPPED_FILES_BYTES, MemoryBudget, largest_request_bytes
+from sybline.util.memory_budget import MemoryBudget, largest_request_bytes
 from sybline.util.process import memory_limit_bytes
 from sybline.util.text import trim
 
@@ -98,9 +98,7 @@ def resource_watermarks(chosen: LimitsSection) -> Watermarks:
 
 def memory_budget(chosen: LimitsSection) -> MemoryBudget:
     """Return the buffer sizes that fit below the memory watermark."""
-    marks = resource_watermarks(chosen)
-    idle_bytes = IDLE_BYTES + (MAPPED_FILES_BYTES if marks.counts_mapped_files else 0)
-    return MemoryBudget(max(0, marks.memory_high_bytes - idle_bytes), largest_request_bytes(chosen.body_bytes_max))
+    return MemoryBudget(resource_watermarks(chosen).memory_spare_bytes, largest_request_bytes(chosen.body_bytes_max))
 
 
 def journal_options(settings: Settings) -> JournalOptions:

@@ -29,6 +29,7 @@ from sybline.rest.calls import Dispatch
 from sybline.service.errors import CallError
 from sybline.state_machine.commands import AdoptSettings
 from sybline.state_machine.machine import StateMachine
+from sybline.state_machine.table_shares import SPARE_BYTES_SETTING
 
 log = structlog.get_logger(__name__)
 
@@ -71,9 +72,11 @@ class ConfigurationApplier:
         settings: EffectiveSettings,
         definitions: DefinitionsFile | None,
         dispatch: Dispatch,
+        spare_bytes: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """`dispatch` carries out calls of the API on this member."""
+        """`dispatch` carries out calls of the API on this member. `spare_bytes` returns its memory for tables (Z-9)."""
         self._log = log
+        self._spare_bytes = spare_bytes
         self._machine = machine
         self._settings = settings
         self._definitions = definitions
@@ -103,12 +106,16 @@ class ConfigurationApplier:
             if status.role != "leader" or not status.ready:
                 continue
             try:
-                await self._propose_settings(self._settings.local_values_to_replicate())
+                await self._propose_settings(self._settings.local_values_to_replicate() + self._changed_memory())
                 if self._definitions is not None:
                     await self._apply_file_if_changed(self._definitions)
             except SyblineError as error:  # such as a change of leader
                 log.info("takeover_interrupted", reason=str(error))
                 await asyncio.sleep(RETRY_S)
+
+    def _changed_memory(self) -> tuple[tuple[str, str], ...]:
+        spare_bytes, adopted = self._spare_bytes(), self._machine().settings.adopted.get(SPARE_BYTES_SETTING)
+        return () if spare_bytes is None or str(spare_bytes) == adopted else ((SPARE_BYTES_SETTING, str(spare_bytes)),)
 
     async def _propose_settings(self, values: tuple[tuple[str, str], ...]) -> None:
         if values:

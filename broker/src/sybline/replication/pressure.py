@@ -10,6 +10,7 @@ from enum import Enum
 
 from sybline import limits
 from sybline.membership import quorums
+from sybline.util.memory_budget import IDLE_BYTES, MAPPED_FILES_BYTES
 
 
 class Resource(Enum):
@@ -45,6 +46,11 @@ class Watermarks:
     def counts_mapped_files(self) -> bool:
         """Return whether mapped files count as used. The kernel drops them before it enforces the memory limit."""
         return self.memory_high_ratio is None
+
+    @property
+    def memory_spare_bytes(self) -> int:
+        """Return the memory between an idle member and the watermark."""
+        return max(0, self.memory_high_bytes - IDLE_BYTES - (MAPPED_FILES_BYTES if self.counts_mapped_files else 0))
 
     def for_memory_limit(self, limit_bytes: int) -> "Watermarks":
         """Return the watermarks that apply under a memory limit."""

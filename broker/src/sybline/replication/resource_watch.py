@@ -61,6 +61,7 @@ class ResourceUse:
     memory_used_bytes: int = 0
     memory_high_mark_bytes: int = 0  # 0 if the memory alarm is disabled
     alarms: frozenset[str] = frozenset()  # names of resources
+    memory_spare_bytes: int | None = None  # See `Watermarks`. None if the memory alarm is disabled.
 
     @property
     def disk_headroom(self) -> float:
@@ -147,6 +148,7 @@ class ResourceWatch:
             memory_used_bytes=self._memory_used_bytes,
             memory_high_mark_bytes=self._marks.memory_high_bytes,
             alarms=frozenset(alarms),
+            memory_spare_bytes=self._marks.memory_spare_bytes if self._marks.memory_high_bytes else None,
         )
 
     async def run(self) -> None:

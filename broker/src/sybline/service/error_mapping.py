@@ -31,6 +31,7 @@ from sybline.membership.configuration import ChangeReason, ChangeRejected
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
 from sybline.state_machine.permissions.subject import SOURCE
 from sybline.state_machine.replies import AckFailure, Reason, Rejected
+from sybline.state_machine.table_shares import is_table_full
 
 FAILED_IDS_SHOWN_MAX: Final = 10
 _LIMIT_NAMES: Final[dict[str | int, str]] = {
@@ -39,6 +40,7 @@ _LIMIT_NAMES: Final[dict[str | int, str]] = {
     "maxBytes": "max_bytes",
 }
 _RETRY_AFTER_S: Final = 1.0  # The retry delay after a transient failure.
+_TABLE_FULL_HINT: Final = "; retry when some have expired. Members with little memory have a lower limit"
 _ALARM_RETRY_S: Final = 10.0
 _Mapper = Callable[[Rejected], CallError]
 
@@ -289,13 +291,14 @@ def _unsupported_on_stream_error(rejected: Rejected) -> CallError:
 
 
 def _limit_error(rejected: Rejected) -> CallError:
-    (most,) = rejected.values
+    (most,), is_temporary = rejected.values, is_table_full(rejected)
     return call_error(
         "RESOURCE_EXHAUSTED",
-        "number of {} has reached the limit of {}",
+        "number of {} has reached the limit of {}" + _TABLE_FULL_HINT * is_temporary,
         TrustedText(rejected.subject),
         most,
         reason="LIMIT",
+        retry_after_s=_RETRY_AFTER_S if is_temporary else None,
         metadata={"limit": rejected.subject, "value": most},
     )
 

@@ -17,6 +17,7 @@ from sybline.state_machine.queues.structures.digest_table import INDEXED
 from sybline.state_machine.queues.structures.ranges import MessageRange, RangeSet
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.state import State
+from sybline.state_machine.table_shares import OF_QUEUES
 from sybline.state_machine.vhosts.vhost import Vhost
 
 
@@ -45,6 +46,8 @@ def check_invariants(state: State) -> None:
     _check_accounts(state)
     _check_derived_state(state)
     assert state.error_memory.bytes == sum(each.errors.memory_bytes for each in state.queues.values() if each.errors)
+    for table, count in OF_QUEUES.items():
+        assert state.queue_rows.total(table) == sum(map(count, state.queues.values()))
     assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
     assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 

@@ -32,6 +32,7 @@ from sybline.state_machine.queues.structures.messages import SharedByteCounter
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
 from sybline.state_machine.settings.common_settings import CommonSettings
+from sybline.state_machine.table_shares import SPARE_BYTES_SETTING, QueueRowTotals, TableShare
 from sybline.state_machine.timing.calendar import LogTimeConverter
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, job_history_key, split_principal
 from sybline.state_machine.vhosts.totals import Corrections
@@ -85,6 +86,7 @@ class State:
     """The replicated state: everything that a checkpoint contains, plus derived indexes and caches."""
 
     __slots__ = (
+        "_settings",
         "accounts",
         "busy_vhosts",
         "calendar",
@@ -117,13 +119,14 @@ class State:
         "ownership",
         "permitted",
         "producers",
+        "queue_rows",
         "queues",
         "requests",
         "retired_queues",
         "retries",
         "route_caches",
         "sessions",
-        "settings",
+        "spare_bytes",
         "stream_appends",
         "streams",
         "subscribed",
@@ -146,7 +149,7 @@ class State:
         self.term = 0  # The term of the last of `term_starts`.
         self.term_starts: tuple[TermStart, ...] = ()
         self.calendar = LogTimeConverter()
-        self.settings = CommonSettings()
+        self._settings = CommonSettings()
         self.is_expiry_suspended = False  # See `suspension.py`.
         self.accounts = Accounts()
         self.sessions = Sessions()
@@ -172,11 +175,14 @@ class State:
         self.watchers: list[dict[QueueKey, None]] = []  # Likewise local; see `StateMachine.watch_queues`.
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
+        self.spare_bytes: int | None = None  # Of the leader's memory; see `table_shares.py`.
         self.numbers: dict[int, Queue] = {}
         self.streams: dict[int, Queue] = {}  # The queues that are streams, by number.
         self.holders: dict[bytes, dict[int, Queue]] = {}  # consumer -> queues with a holding of it
         self.holdings = 0
         self.error_memory = ErrorMemory()
+        self.queue_rows = QueueRowTotals(self.queues)
+        self.watchers.append(self.queue_rows.changed)
         self.dues = LeaseDeadlines()
         self.timers = QueueTimers.of(self.numbers)
         self.subscribed: dict[bytes, Queue] = {}  # The queue of each consumer that has a subscription.
@@ -235,11 +241,30 @@ class State:
     def set_version(self, version: int) -> None:
         """Enable the rules of a state version."""
         self.version = version
+        self.idempotency.are_hashed = version >= versions.HASHED_IDEMPOTENCY_KEYS
+        self._share_memory()
         self.producers.set_version(version)
         for vhost in self.vhosts.values():
             vhost.exchanges.set_version(version)
         for queue in self.queues.values():
             self._set_queue_rules(queue)
+
+    @property
+    def settings(self) -> CommonSettings:
+        return self._settings
+
+    @settings.setter
+    def settings(self, settings: CommonSettings) -> None:
+        self._settings = settings
+        self._share_memory()
+
+    def _share_memory(self) -> None:
+        spare = self.settings.adopted.get(SPARE_BYTES_SETTING) if self.version >= versions.TABLE_SHARES else None
+        self.spare_bytes = self.producers.spare_bytes = self.retries.spare_bytes = None if spare is None else int(spare)
+
+    def rows_max(self, table: TableShare) -> int:
+        """Return how many rows a table that grows with the rate of calls may have."""
+        return table.rows_max(self.spare_bytes)
 
     def _set_queue_rules(self, queue: Queue) -> None:
         queue.ranks_groups = self.version >= versions.PRIORITIES_IN_GROUPS
@@ -270,6 +295,7 @@ class State:
             self.streams[queue.number] = queue
             queue.history.counts_headers = self.version >= versions.RETAINED_HEADERS
         queue.shared, queue.watchers = vhost.stored, self.watchers
+        self.queue_rows.changed[queue.key] = None
         vhost.stored.bytes += queue.bytes + queue.count_header_bytes()
         vhost.schedules += len(queue.schedules or ())
         if queue.errors is not None:
@@ -331,6 +357,7 @@ class State:
         queue.shared = SharedByteCounter()
         if queue.errors is not None:
             queue.errors.count_in(ErrorMemory())
+        self.queue_rows.forget(queue.key)
         queue.break_reference_cycles()
         self.streams.pop(queue.number, None)
         self.unparking.pop(queue.number, None)

@@ -41,6 +41,9 @@ class StateMachineView(Protocol):
     def session_count(self) -> int:
         """Return the number of live sessions."""
 
+    def table_sizes(self) -> Mapping[str, tuple[int, int]]:
+        """Return the rows and the limit of each table that grows with the rate of calls."""
+
     def take_deleted_queues(self) -> Mapping[int, QueueCounters]:
         """The final counters of the queues that were deleted since the last call."""
 
@@ -318,6 +321,10 @@ _BINDINGS: Final = Family("sybline_bindings", "gauge", "Bindings in the cluster,
 _SUSPENDED: Final = Family(
     "sybline_expiry_suspended", "gauge", "1 while a restore has suspended TTLs, queue expiry and retention."
 )
+_TABLE_ROWS: Final = Family("sybline_table_rows", "gauge", "Rows of a table that grows with the rate of calls.")
+_TABLE_ROWS_MAX: Final = Family(
+    "sybline_table_rows_max", "gauge", "The limit of that table, which follows the leader's memory."
+)
 _DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
 
@@ -360,7 +367,7 @@ def _clock_skews(membership: Membership) -> Iterator[tuple[str, float]]:
 
 
 def render_cluster_totals(machine: StateMachineView, queues: list[QueueStats]) -> str:
-    """Return the metrics on sessions, exchanges, and messages deleted with their queues, in the text format."""
+    """Return the metrics on sessions, exchanges, tables, and messages deleted with their queues, in the text format."""
     values = (
         (_SESSIONS, machine.session_count()),
         (_CONSUMERS, sum(queue.consumers for queue in queues)),
@@ -369,4 +376,8 @@ def render_cluster_totals(machine: StateMachineView, queues: list[QueueStats]) -
         (_SUSPENDED, int(machine.is_expiry_suspended)),
         (_DELETED, machine.deleted_messages),
     )
-    return "".join(render_family(family, [("", value)]) for family, value in values)
+    parts = [render_family(family, [("", value)]) for family, value in values]
+    tables = [(label_text(table=name.replace(" ", "_")), sizes) for name, sizes in machine.table_sizes().items()]
+    parts.append(render_family(_TABLE_ROWS, [(labels, rows) for labels, (rows, _) in tables]))
+    parts.append(render_family(_TABLE_ROWS_MAX, [(labels, most) for labels, (_, most) in tables]))
+    return "".join(parts)

@@ -7,7 +7,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.dedup import producers
-from sybline.state_machine.queues import deletion
+from sybline.state_machine.queues import deletion, flow_control
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.error_budget import set_error
@@ -200,6 +200,23 @@ def groups_get_exceptions_and_use_tokens(log):
     log.change(lambda: own.spend_tokens(1, 1, log.now_ms, ()))
     own.next_wake_ms()
     log.change(own.wake_next)
+
+
+@case
+def refilled_buckets_are_freed_after_a_rejection(log):
+    log.queue("q", group_rate_limit=1, group_rate_burst=1)
+    log.send("q", group="g")
+    log.fetch(log.root, "q")
+    log.tick(1_000)
+    log.change(lambda: flow_control.free_buckets(log.machine._state, ()))
+
+
+@case
+def idempotency_keys_come_and_expire(log):
+    log.queue("q")
+    for key in "ab":
+        log.do(batch(log.root, ("q", b"body"), key=key))
+        log.tick(limits.IDEMPOTENCY_WINDOW_MS // 2)
 
 
 # --- leases and subscriptions ---

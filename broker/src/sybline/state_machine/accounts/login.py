@@ -26,6 +26,7 @@ from sybline.state_machine.queues.leases import lease_expiry, subscriptions
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected, SessionOpened
 from sybline.state_machine.state import State
+from sybline.state_machine.table_shares import ENDED_SESSIONS, SESSIONS
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, TOKEN_ACCOUNT_PREFIX
 
@@ -110,14 +111,14 @@ def _find_resumable_session(state: State, command: OpenSession) -> Session | Non
 
 
 def _max_sessions_per_user(state: State) -> int:
-    most = limits.SESSIONS_PER_USER_MAX
+    most = limits.SESSIONS_PER_USER_MAX * state.rows_max(SESSIONS) // limits.SESSIONS_MAX
     return most if state.version >= versions.FLEET_LIMITS else min(most, _SESSIONS_BEFORE_V3)
 
 
 def check_session_limits(state: State, user: str) -> Rejected | None:
     """Return a rejection if there is no room for another session of a user."""
-    if len(state.sessions) >= limits.SESSIONS_MAX:
-        return Rejected(Reason.LIMIT, "sessions", (limits.SESSIONS_MAX,))
+    if len(state.sessions) >= (most := state.rows_max(SESSIONS)):
+        return Rejected(Reason.LIMIT, SESSIONS.what, (most,))
     if state.sessions.count_of(user) >= _max_sessions_per_user(state):
         return Rejected(Reason.LIMIT, "sessions of a user", (_max_sessions_per_user(state),))
     return None
@@ -155,7 +156,7 @@ def decide_close_session(state: State, meta: Meta, command: CloseSession) -> Dec
     consumer = command.caller.consumer
     session = state.sessions.get(consumer)
     if is_external(consumer) and not _can_record_revocation(state, command.caller.user):
-        return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
+        return Rejected(Reason.LIMIT, ENDED_SESSIONS.what, (state.rows_max(ENDED_SESSIONS),))
 
     def change() -> AnyReply:
         if is_external(consumer):
@@ -175,7 +176,7 @@ def _can_record_revocation(state: State, user: str) -> bool:
     own, total = state.outside.count_revoked(user)
     if state.version < versions.SHARES:
         return total < limits.ENDED_SESSIONS_MAX
-    return shares.fits_limit_or_reserve(limits.ENDED_SESSIONS_MAX, own=own + 1, total=total + 1)
+    return shares.fits_limit_or_reserve(state.rows_max(ENDED_SESSIONS), own=own + 1, total=total + 1)
 
 
 def _record_revocation(state: State, user: str, consumer: bytes, tokens_ms: int = 0) -> None:
@@ -203,7 +204,7 @@ def decide_end_sessions(state: State, meta: Meta, command: EndSessions) -> Decis
     )
     singles = [each.consumer for each in ended if command.consumer and is_external(each.consumer)]
     if singles and not _can_record_revocation(state, command.username):
-        return Rejected(Reason.LIMIT, "ended sessions", (limits.ENDED_SESSIONS_MAX,))
+        return Rejected(Reason.LIMIT, ENDED_SESSIONS.what, (state.rows_max(ENDED_SESSIONS),))
 
     def change() -> AnyReply:
         for consumer in singles:

@@ -72,6 +72,7 @@ class Root(Stored, frozen=True):
     is_expiry_suspended: bool = False
     term_starts: tuple[TermStart, ...] = ()
     corrections: CorrectionRows = ()
+    hashed_keys: bytes = b""
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -89,6 +90,7 @@ class Root(Stored, frozen=True):
         "is_expiry_suspended": versions.SUSPENDED_EXPIRY,
         "term_starts": versions.TERM_STARTS,
         "corrections": versions.LASTING_TOTALS,
+        "hashed_keys": versions.HASHED_IDEMPOTENCY_KEYS,
     }
 
 
@@ -132,6 +134,7 @@ def begin_checkpoint(state: State, capture: Capture) -> Capture:
         is_expiry_suspended=state.is_expiry_suspended,
         term_starts=state.term_starts,
         corrections=state.corrections.rows(),
+        hashed_keys=state.idempotency.hashed.add_to_checkpoint(capture),
     )
     capture.set_root(_encoder.encode(versions.without_trailing_defaults(root)))
     return capture
@@ -196,6 +199,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.deleted_messages = root.deleted_messages
     state.internal_errors = root.internal_errors
     _load_vhosts(state, root, reader)
+    state.idempotency.hashed.load(root.hashed_keys, reader)
     state.idempotency.load(root.idempotency, reader)
     state.producers.load(root.producers, reader)
     state.retries.load(root.retries, reader)
@@ -303,6 +307,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
         *suspension,
         *state.term_starts,
         *state.corrections.rows(),
+        *([expand(state.idempotency.hashed)] if state.idempotency.hashed else ()),
     )
 
 

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
-from sybline.state_machine import versions
+from sybline.state_machine import table_shares, versions
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, Table
 from sybline.state_machine.checkpoints.rows import Expand, Window, expand_rows, select_digest_window
 from sybline.state_machine.commands import EnqueueFrame, EnqueueNumbered, EnqueuePart
@@ -65,11 +65,12 @@ def _due_ms(row: ProducerRow) -> int:
 class Producers(ExpiringTable[bytes, ProducerRow]):
     """The producers of all users, least recently used first: those in `packed`, and then those in `rows`."""
 
-    __slots__ = ("packed",)
+    __slots__ = ("packed", "spare_bytes")
 
     def __init__(self) -> None:
         super().__init__(Table(_PRODUCERS_PER_PAGE, _encode), _decoder.decode, _due_ms)
         self.packed = PackedRows()
+        self.spare_bytes: int | None = None  # See `State.spare_bytes`.
 
     def set_version(self, version: int) -> None:
         """Store pages as the releases that know this state version expect them."""
@@ -160,7 +161,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
             self.rows.replace_and_move_to_end(name, row)
             return
         self.packed.discard(name)
-        if len(self) >= limits.PRODUCERS_MAX:
+        if len(self) >= table_shares.PRODUCERS.rows_max(self.spare_bytes):
             self.forget(next(self._items())[0])
         self.rows.put(name, row, alone=True)
         if len(self.rows) > UNPACKED_MAX:

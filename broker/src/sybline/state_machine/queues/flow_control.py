@@ -5,7 +5,7 @@
 These functions mutate the state while a command is applied, and cannot fail.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Final
 
@@ -13,13 +13,18 @@ from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.group_limits import GroupException, GroupLimits
+from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.queues.structures.turns import GroupLimitProgress, GroupRoundRobin
+from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.table_shares import GROUP_RATES, OF_QUEUES
+from sybline.state_machine.vhosts import shares
 
 SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
 WOKEN_PER_TICK_MAX: Final = 1_000  # Groups. Each takes about 10 us.
+_VISITS_PER_REJECTION: Final = 256  # Buckets. Each takes about 5 us.
 
 
 def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
@@ -65,6 +70,33 @@ def apply_exceptions(state: State, queue: Queue, exceptions: Mapping[int, GroupE
             group_slots.update_group_schedule(queue, number, group)
     state.timers.group_rates.arm(queue)
     apply_flow_options(state, queue, queue.options)
+
+
+def check_new_bucket(state: State, queue: Queue) -> Rejected | None:
+    """Return a rejection if the token buckets of groups have used up their memory (Z-9)."""
+    return shares.check_queue_table(state, GROUP_RATES, queue)
+
+
+def check_new_groups(state: State, queues: Iterable[Queue], groups: Iterable[str]) -> Rejected | None:
+    """Return a rejection if one of these groups will need a bucket for which there is no room.
+
+    A delivery cannot be rejected, and forgetting a bucket would let its group exceed the rate. So the publish is.
+    """
+    full = [(q.group_limits, each) for q in queues if q.group_limits and (each := check_new_bucket(state, q))]
+    for group in filter(None, groups) if full else ():
+        for own, rejected in full:
+            if own.lacks_bucket(hash_group_name(group)):
+                return rejected
+    return None
+
+
+def free_buckets(state: State, queues: Iterable[Queue]) -> None:
+    """Delete some refilled buckets of these queues, and of the one with the most, which may be idle."""
+    for queue in (*queues, max(state.queues.values(), key=OF_QUEUES[GROUP_RATES])):
+        if queue.group_limits is not None:
+            queue.mark_dirty()
+            groups = () if queue.marked is None else queue.marked.groups
+            queue.group_limits.forget_buckets(_VISITS_PER_REJECTION, state.now_ms, groups)
 
 
 def wake_groups(state: State) -> None:

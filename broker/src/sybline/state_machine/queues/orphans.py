@@ -15,9 +15,12 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.orphan import Orphan
 from sybline.state_machine.replies import AnyReply, Moved, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.table_shares import ORPHANS
+from sybline.state_machine.vhosts import shares
 
 ORPHANS_MAX: Final = 1_000  # For each queue. Workers without our package claim none.
 UNSTORED_MAX: Final = 10_000  # A failing result backend makes an orphan of every job that ends.
+_ORPHANS_MIN: Final = 100  # A queue keeps this many even if those of all queues exceed their share of the memory.
 ORPHAN_KEPT_MS: Final = 86_400_000  # As long as Celery keeps a result.
 CLAIM_MS: Final = 30_000
 CLAIMS_MAX: Final = 5  # An error callback may kill its worker too.
@@ -28,7 +31,10 @@ def note_orphan(state: State, queue: Queue, key: int, *, is_unstored: bool = Fal
     """Remember a job that is about to become a dead letter. At the limit, it replaces the oldest."""
     if state.version >= versions.ORPHANS and queue.has_job_defaults:
         position = queue.moves.body_position(key)
-        if position not in queue.orphans and len(queue.orphans) >= (UNSTORED_MAX if is_unstored else ORPHANS_MAX):
+        most = UNSTORED_MAX if is_unstored else ORPHANS_MAX
+        if shares.check_queue_table(state, ORPHANS, queue) is not None:
+            most = _ORPHANS_MIN
+        if position not in queue.orphans and len(queue.orphans) >= most:
             del queue.orphans[next(iter(queue.orphans))]
         _put(state, queue, position, Orphan(position, state.now_ms + ORPHAN_KEPT_MS, 0, 0, 0, 0))
 

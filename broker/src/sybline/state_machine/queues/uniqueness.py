@@ -13,7 +13,10 @@ from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.digest_table import DigestRow, DigestTable
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.unique_keys import EXPIRED, UniqueKeys, own_until, row_flags
+from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.table_shares import TIMED_UNIQUE_KEYS
+from sybline.state_machine.vhosts import shares
 
 DUPLICATE: Final = "duplicate"  # In `QueueCounters.refused`, which cannot get another field.
 DELETED_PER_TICK_MAX: Final = 2_000  # Each takes about 2 us.
@@ -107,6 +110,14 @@ def count_free_keys(queue: Queue) -> int:
     return limits.UNIQUE_KEYS_MAX - (0 if queue.unique is None else queue.unique.count)
 
 
+def check_window(state: State, queue: Queue, rule: UniqueRule) -> Rejected | None:
+    """Return a rejection if a publish would take its key for a time, and such keys have used up their memory (Z-9)."""
+    for_ms = queue.options.unique_for_ms if rule.for_ms is None else rule.for_ms
+    if not for_ms or rule.is_retry or queue.delays_for or queue.history is not None:
+        return None
+    return shares.check_queue_table(state, TIMED_UNIQUE_KEYS, queue)
+
+
 def removal_cost(queue: Queue, key: int, end: int) -> int:
     """Return what the unique keys of the messages in [key, end) add to removing them, in the work of one range."""
     return 0 if queue.unique is None else queue.unique.of_messages.count_between(key, end) // _KEYS_PER_RANGE
@@ -186,7 +197,8 @@ def drops_carried(state: State, target: Queue, rule: UniqueRule | None) -> bool:
 def admit_carried(rule: UniqueRule, state: State, target: Queue, key: int) -> None:
     """Do what `take_keys` does beyond the row that follows every dead letter."""
     _carry(target, key, rule)
-    if count_free_keys(target) > 0:  # Nobody is there to take a rejection, so the message enters without its time.
+    # Nobody is there to take a rejection, so the message enters without its time.
+    if count_free_keys(target) > 0 and check_window(state, target, rule) is None:
         _open_window(state, target, rule)
         state.timers.unique_keys.arm(target)
 

@@ -1,7 +1,8 @@
-"""Read-only queries of how the state can grow without a publish (Z-8)."""
+"""Read-only queries of how the state grows beside its messages (Z-8, Z-9)."""
 
 from typing import Final, NamedTuple
 
+from sybline.state_machine import table_shares
 from sybline.state_machine.queues.dead_lettering.deaths import BY_CONSUMER
 from sybline.state_machine.queues.structures.key_table import KeyTable
 from sybline.state_machine.state import State
@@ -30,6 +31,19 @@ class GrowthReads:
         counters = found.read_only_counters
         dead = found.parked.messages + sum([counters.dead_lettered.get(reason, 0) for reason in BY_CONSUMER])
         return DeliveryResults(found.number, counters.settled, found.leased.messages + found.delayed.messages + dead)
+
+    def table_sizes(self) -> dict[str, tuple[int, int]]:
+        """Return the rows and the limit of each table that grows with the rate of calls (Z-9)."""
+        state = self._state
+        rows = {
+            table_shares.IDEMPOTENCY_KEYS: len(state.idempotency),
+            table_shares.REMEMBERED_ACKS: state.retries.cost,
+            table_shares.PRODUCERS: len(state.producers),
+            table_shares.SESSIONS: len(state.sessions),
+            table_shares.ENDED_SESSIONS: state.outside.count_revoked("")[1],
+            table_shares.SCHEDULES: sum([each.schedules for each in state.vhosts.values()]),
+        } | {table: state.queue_rows.total(table) for table in table_shares.OF_QUEUES}
+        return {table.what: (count, state.rows_max(table)) for table, count in rows.items()}
 
     def count_queues_with_messages(self) -> int:
         """Return how many queues are not empty."""

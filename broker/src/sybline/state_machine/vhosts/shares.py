@@ -9,8 +9,9 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.conventions.role_names import per_user_role_name
-from sybline.state_machine import versions
+from sybline.state_machine import table_shares, versions
 from sybline.state_machine.commands import Caller
+from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -49,10 +50,14 @@ class SharedLimit(NamedTuple):
     most: Callable[[], int]
     used: Callable[[State, Vhost], int]
     total: Callable[[State], int] | None = None  # It is faster than the sum of all counts.
+    table: table_shares.TableShare | None = None  # Its share of the memory may be lower than `most`.
+
+    def effective_most(self, state: State) -> int:
+        return self.most() if self.table is None else state.rows_max(self.table)
 
     def check(self, state: State, caller: Caller, added: int = 1) -> Rejected | None:
         """Return a rejection if `added` more would exceed the virtual host's quota or the cluster's limit."""
-        vhost, most = state.vhost_of(caller), self.most()
+        vhost, most = state.vhost_of(caller), self.effective_most(state)
         own = added + self.used(state, vhost)
         if (rejected := check_share(self.what, most, vhost.max_share, own)) is not None:
             return rejected
@@ -81,17 +86,23 @@ POLICIES: Final = SharedLimit("policies", lambda: limits.POLICIES_MAX, lambda _,
 # The word "claims" is part of a replicated reply.
 OWNERSHIP_RECORDS: Final = SharedLimit("claims", lambda: limits.CLAIMS_MAX, lambda _, vhost: len(vhost.owners))
 IDEMPOTENCY_KEYS: Final = SharedLimit(
-    "idempotency keys",
-    lambda: limits.IDEMPOTENCY_KEYS_MAX,
+    table_shares.IDEMPOTENCY_KEYS.what,
+    table_shares.IDEMPOTENCY_KEYS.most,
     lambda state, vhost: state.idempotency.counts[vhost.number],
-    lambda state: len(state.idempotency.rows),
+    lambda state: len(state.idempotency),
+    table_shares.IDEMPOTENCY_KEYS,
 )
 NAMED_READERS: Final = SharedLimit(
     "named readers",
     lambda: limits.NAMED_READERS_MAX,
     lambda _, vhost: sum([len(each.history.readers) for each in vhost.queues.values() if each.history is not None]),
 )
-SCHEDULES: Final = SharedLimit("schedules", lambda: limits.SCHEDULES_MAX, lambda _, vhost: vhost.schedules)
+SCHEDULES: Final = SharedLimit(
+    table_shares.SCHEDULES.what,
+    table_shares.SCHEDULES.most,
+    lambda _, vhost: vhost.schedules,
+    table=table_shares.SCHEDULES,
+)
 OWNED_ROLES: Final = SharedLimit(
     "roles", lambda: limits.ROLES_MAX, _count_per_user_roles, lambda state: state.accounts.custom_role_count()
 )
@@ -119,6 +130,13 @@ def check_new_queues(state: State, caller: Caller, added: int) -> Rejected | Non
     return None
 
 
+def check_queue_table(state: State, table: table_shares.TableShare, queue: Queue) -> Rejected | None:
+    """Return a rejection unless a queue may add a row to a table that all queues share. Small ones use the reserve."""
+    most, own = state.rows_max(table), table_shares.OF_QUEUES[table](queue)
+    fits = fits_limit_or_reserve(most, own=own + 1, total=state.queue_rows.total(table) + 1)
+    return None if fits else Rejected(Reason.LIMIT, table.what, (most,))
+
+
 def highest_limit_usage_percent(state: State, vhost: Vhost) -> int:
     """Return a virtual host's highest usage of any cluster-wide limit, as a percentage rounded down."""
-    return max([100 * each.used(state, vhost) // each.most() for each in ALL])
+    return max([100 * each.used(state, vhost) // each.effective_most(state) for each in ALL])

@@ -16,7 +16,7 @@ from sybline.state_machine.metadata.occurrences import KEY_OR_SCHEDULE_HINT
 from sybline.state_machine.metadata.sizes import merge_size_runs
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.permissions.access import authenticate, has_session
-from sybline.state_machine.queues import uniqueness
+from sybline.state_machine.queues import flow_control, uniqueness
 from sybline.state_machine.queues.enqueue import retries, storing
 from sybline.state_machine.queues.enqueue.parts import are_options_valid, header_counting_threshold
 from sybline.state_machine.queues.enqueue.periodic import has_occurrences
@@ -145,7 +145,7 @@ class FastPathAppender:
             if self._runs:
                 self.flush()
             self._route, self._options, self._header_bytes = route, options, header_bytes
-            self._position, self._room, self._mixes_groups = position, _free_capacity(route), group > 0
+            self._position, self._room, self._mixes_groups = position, _free_capacity(state, route), group > 0
         count, size, (messages, body_bytes, quota_bytes) = run.count, run.size_bytes, self._room
         room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
         if room[0] < 0 or room[1] < 0 or room[2] < 0:
@@ -192,6 +192,7 @@ class FastPathAppender:
             if uniqueness.applies(queue, rule) and (
                 uniqueness.count_free_keys(queue) <= len(self._unique_keys)
                 or uniqueness.is_duplicate(self._state, queue, rule)
+                or uniqueness.check_window(self._state, queue, rule) is not None
             ):
                 return False
         return True
@@ -243,10 +244,12 @@ class FastPathAppender:
             retries.spare_in_delay_queue(state, queue, self._position, keyed)
 
 
-def _free_capacity(route: _Route) -> tuple[int, int, int]:
+def _free_capacity(state: State, route: _Route) -> tuple[int, int, int]:
     """Return the messages and bytes that fit into all queues of a route, and the vhost's free bytes per queue."""
     messages = body_bytes = _NO_LIMIT
     for queue in route.queues:
+        if queue.group_limits is not None and flow_control.check_new_bucket(state, queue) is not None:
+            return 0, 0, 0
         config = queue.config
         messages = min(messages, config.size - queue.total + queue.excluded)
         if config.max_bytes:

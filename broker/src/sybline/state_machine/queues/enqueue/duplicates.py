@@ -237,13 +237,21 @@ class DuplicateFilter:
         if not unique_keys:
             return rejection
         place, _, rule = next(iter(unique_keys.values()))
-        if rule.is_retry or (rejection is not None and place >= rejection.stored):
+        if rejection is not None and place >= rejection.stored:
             return rejection
-        for queue in queues:
+        for queue in () if rule.is_retry else queues:
             if uniqueness.applies(queue, rule) and uniqueness.count_free_keys(queue) <= 0:
                 full = Rejected(Reason.UNIQUE_KEYS_FULL, queue.name, (limits.UNIQUE_KEYS_MAX,))
                 return KeyRejected(part.run.key_number, full, place)
-        return rejection
+        return self._check_windows(stretch, part.run.count if rejection is None else rejection.stored) or rejection
+
+    def _check_windows(self, stretch: _Stretch, fits: int) -> KeyRejected | None:
+        """The keys of a stretch are taken together, so the last stretch that is accepted may exceed the share."""
+        for place, _, rule in stretch.unique_keys.values():
+            for queue in stretch.queues if place < fits else ():
+                if (full := uniqueness.check_window(self._state, queue, rule)) is not None:
+                    return KeyRejected(stretch.part.run.key_number, full, place)
+        return None
 
     def _report_duplicates(self, number: int, queue: Queue, first: int, messages: int) -> None:
         bounds = self._duplicates.setdefault((number, queue), [])

@@ -17,6 +17,7 @@ from sybline.state_machine.metadata.header_values import read_cc_keys
 from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import AddToQueue, PerformAction, Publish
+from sybline.state_machine.queues import flow_control
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.enqueue.filling import accept_what_fits
 from sybline.state_machine.queues.enqueue.overflow import NO_LOAD, Load
@@ -36,6 +37,7 @@ from sybline.state_machine.queues.routing.destinations import Destinations, find
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.retention import counts_all_headers
+from sybline.state_machine.table_shares import GROUP_RATES
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -180,12 +182,23 @@ def _decide_routed_frame(
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
             _count_queue_full_rejections(state, command, destinations, rejections)
+            _free_group_rates(state, destinations, rejections)
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if _has_idempotency_key(command) and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
         return _record_for_resends(state, meta, user, command, reply)
 
     return change
+
+
+def _free_group_rates(state: State, destinations: Destinations, rejections: Mapping[int, KeyRejected]) -> None:
+    """Make room for the retry of the first routing key whose groups had none."""
+    for number, key in rejections.items():
+        if key.refused.reason is Reason.LIMIT and key.refused.subject == GROUP_RATES.what:
+            flow_control.free_buckets(
+                state, destinations.queues_of(state.vhost_of(destinations.command.caller), number)
+            )
+            return
 
 
 def _record_for_resends(state: State, meta: Meta, user: str, command: EnqueueFrame, reply: AnyReply) -> AnyReply:
@@ -234,7 +247,8 @@ def _route_keys(
         rejected, queues = (found, vhost.route(*destination) or ()) if isinstance(found, Rejected) else (None, found)
         runs = sum([1 if own is None else 1 + run.count // SIZES_PER_RUN for run, own, _, _, _ in of_key])
         stored_runs += runs * len(queues)
-        rejected = rejected or check_run_count(stored_runs)
+        groups = (part.delivery_options.group for part in of_key)
+        rejected = rejected or check_run_count(stored_runs) or flow_control.check_new_groups(state, queues, groups)
         if rejected is None and vhost.settings.max_bytes is not None:
             header_bytes = sum([part.header_bytes * part.run.count for part in of_key])
             own_bytes = (count_messages_and_bytes(of_key).body_bytes + header_bytes) * len(queues)

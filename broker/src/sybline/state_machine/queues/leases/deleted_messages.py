@@ -13,6 +13,8 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.moves import COPY
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
+from sybline.state_machine.table_shares import DELETED_RANGES
+from sybline.state_machine.vhosts import shares
 from sybline.util.ranges import join_ranges
 
 RANGES_MAX: Final = 1_000  # Of a queue. The oldest are forgotten.
@@ -33,8 +35,10 @@ def remember(state: State, queue: Queue, spans: Iterable[MessageRange]) -> None:
         kinds = [each for each in ids if each[0] < COPY], [each for each in ids if each[0] >= COPY]
         ids = tuple((kind[0][0], kind[-1][1]) for kind in kinds if kind)
     if ids:
+        is_full = shares.check_queue_table(state, DELETED_RANGES, queue) is not None
+        most = max(len(queue.deleted), _RANGES_AT_ONCE_MAX) if is_full else RANGES_MAX
         queue.mark_dirty()
-        queue.deleted = (queue.deleted + ids)[-RANGES_MAX:]
+        queue.deleted = (queue.deleted + ids)[-most:]
 
 
 def delivered_ranges(state: State, queue: Queue, *, with_leased: bool) -> Iterator[MessageRange]:

@@ -248,20 +248,31 @@ class GroupLimits:
         return min(slots - group.slots, tokens)
 
     # --- buckets ---
+    @property
+    def bucket_count(self) -> int:
+        return len(self._buckets)
+
+    def lacks_bucket(self, number: int) -> bool:
+        """Return whether a delivery of this group would add a bucket."""
+        return number not in self._buckets and self.rate_of(number) is not None
+
     def spend_tokens(self, number: int, messages: int, now_ms: int, in_queue: Container[int]) -> None:
         """Take a group's tokens for these deliveries. `in_queue` has the groups with messages."""
         if (rate := self._own.get(number, self._default).rate) is None:
             return
         self._owner.mark_dirty()
         if (bucket := self._buckets.get(number)) is None:
-            self._forget_buckets(now_ms, in_queue)
+            self.forget_buckets(_REVISITED_PER_NEW_BUCKET, now_ms, in_queue)
         throttle = Throttle() if bucket is None else bucket.with_rate(rate, now_ms).throttle
         self._serial += 1
         self._put_bucket(number, _Bucket.of(throttle.spend_tokens(rate, messages, now_ms), rate, self._serial))
 
-    def _forget_buckets(self, now_ms: int, in_queue: Container[int]) -> None:
-        """Delete full buckets. Doing that for each new one needs no timer, so an idle queue writes no log entry."""
-        for _ in range(min(len(self._buckets), _REVISITED_PER_NEW_BUCKET)):
+    def forget_buckets(self, visits: int, now_ms: int, in_queue: Container[int]) -> None:
+        """Delete the full ones among the next buckets. The caller marks the owner as dirty.
+
+        Doing that when a new one is needed takes no timer, so an idle queue writes no log entry.
+        """
+        for _ in range(min(len(self._buckets), visits)):
             number = self._refresh_first_bucket(now_ms)
             if (bucket := self._buckets.get(number)) is None:
                 continue

@@ -79,7 +79,12 @@ class UniqueKeys:
     @property
     def count(self) -> int:
         """The number of keys that count toward the limit."""
-        return max(self.of_messages.indexed, self.recent.indexed + self.own_windows.indexed)
+        return max(self.of_messages.indexed, self.timed_count)
+
+    @property
+    def timed_count(self) -> int:
+        """The number of keys that are taken for a time, and so outlive their messages."""
+        return self.recent.indexed + self.own_windows.indexed
 
     @property
     def has_own_until_ack(self) -> bool:

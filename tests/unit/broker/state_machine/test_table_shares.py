@@ -1,0 +1,153 @@
+"""Each table that grows with the rate of calls stays within its share of the leader's memory (Z-9)."""
+
+import pytest
+
+from sybline import limits
+from sybline.service.error_mapping import rejection_error
+from sybline.state_machine import commands as c
+from sybline.state_machine import table_shares as tables
+from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
+from sybline.state_machine.metadata.headers import join_headers
+from sybline.state_machine.queues import orphans
+from sybline.state_machine.queues.leases import deleted_messages
+from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason
+from tests.support.replicas import batch, frame, header_set
+from tests.support.schedules import occurrence
+from tests.support.table_shares import limit_table
+from tests.unit.broker.state_machine.releases.script import ReplicatedScript
+
+
+@pytest.fixture
+def log():
+    return ReplicatedScript()
+
+
+def assert_full(reply, table):
+    rejected = reply.keys[0].refused if isinstance(reply, PartlyEnqueued) else reply
+    assert rejected.reason is Reason.LIMIT
+    assert rejected.subject.startswith(table.what)
+    assert rejection_error(rejected).retry_after_s
+
+
+def rows(log, table):
+    return log.machine.table_sizes()[table.what][0]
+
+
+def test_shares_fit_into_the_spare_memory(log):
+    shares = [each for each in vars(tables).values() if isinstance(each, tables.TableShare)]
+    assert sum(each.percent for each in shares) <= 100
+    assert {each.what for each in shares} == set(log.machine.table_sizes())
+
+
+def test_new_idempotency_keys_wait_for_expiry_or_more_memory_and_duplicates_still_work(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.IDEMPOTENCY_KEYS, 2)
+    log.queue("q")
+
+    def publish(key):
+        return log.apply(batch(log.root, ("q", b"body"), key=key))
+
+    assert [publish(key).duplicate for key in "abb"] == [False, False, True]
+    assert_full(publish("c"), tables.IDEMPOTENCY_KEYS)
+    limit_table(log, monkeypatch, tables.IDEMPOTENCY_KEYS, 3)
+    assert not publish("c").duplicate
+    log.tick(limits.IDEMPOTENCY_WINDOW_MS)
+    assert not publish("d").duplicate
+
+
+def test_timed_unique_keys_of_all_queues_share_a_limit_that_spares_other_publishes(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.TIMED_UNIQUE_KEYS, 4)
+    for name in ("hog", "small"):
+        log.queue(name, unique_for_ms=1_000)
+    log.queue("until", unique_until="ack")
+
+    def send(queue, key):
+        return log.send(queue, headers={"x-deduplication-header": key})
+
+    assert [type(send("hog", key)) for key in "abcd"] == [Enqueued] * 4
+    assert_full(send("hog", "e"), tables.TIMED_UNIQUE_KEYS)
+    assert send("hog", "a").keys[0].refused.reason is Reason.DUPLICATE
+    assert [type(each) for each in (log.send("hog"), send("until", "a"), send("small", "a"))] == [Enqueued] * 3
+    assert_full(send("small", "b"), tables.TIMED_UNIQUE_KEYS)
+    sets = [header_set({"x-deduplication-header": "b"}), header_set({"x-deduplication-header": "c", "x-unique-for": 5})]
+    mixed = log.apply(frame(log.root, *[("until", b"job")] * 2, headers=join_headers((1, each) for each in sets)))
+    assert_full(mixed, tables.TIMED_UNIQUE_KEYS)
+    assert mixed.keys[0].stored == 1
+    log.do(c.DeleteQueue(log.root, "small"))
+    assert rows(log, tables.TIMED_UNIQUE_KEYS) == 4
+    log.tick(3_000)
+    assert type(send("hog", "e")) is Enqueued
+
+
+def test_new_groups_wait_until_buckets_have_refilled_also_those_of_an_idle_queue(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.GROUP_RATES, 3)
+    for name in ("idle", "busy"):
+        log.queue(name, group_rate_limit=1, group_rate_burst=1)
+    for group in "abc":
+        log.send("idle", group=group)
+    log.settle(log.root, "idle", log.fetch(log.root, "idle"))
+    for name in ("idle", "busy"):
+        assert_full(log.send(name, group="new"), tables.GROUP_RATES)
+    assert [type(log.send("idle", group="a")), type(log.send("busy"))] == [Enqueued] * 2
+    assert log.fetch(log.root, "idle") == [], "no group may exceed its rate"
+    log.tick(1_000)
+    assert_full(log.send("busy", group="new"), tables.GROUP_RATES)
+    assert type(log.send("busy", group="new")) is Enqueued
+
+
+def test_new_schedules_are_rejected(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.SCHEDULES, 1)
+    log.queue("q")
+    assert type(log.send("q", headers=occurrence(log.now_ms))) is Enqueued
+    assert_full(log.send("q", headers=occurrence(log.now_ms, name="other")), tables.SCHEDULES)
+
+
+def test_logins_evict_idle_sessions_and_are_rejected_if_there_is_none(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.SESSIONS, 4)
+    for name in "abc":
+        log.session(name)
+    assert rows(log, tables.SESSIONS) == 2, "a user has at most half"
+    assert [type(log.connect(name)) for name in "de"] == [c.Caller] * 2
+    assert_full(log.connect("f"), tables.SESSIONS)
+
+
+def test_logouts_of_sessions_in_redis_are_rejected(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.ENDED_SESSIONS, 1)
+    first, second = (c.Caller("root", external_consumer(bytes([n]) * RANDOM_BYTES, log.now_ms + 9)) for n in (1, 2))
+    assert log.apply(c.CloseSession(first)) == Done()
+    assert_full(log.apply(c.CloseSession(second)), tables.ENDED_SESSIONS)
+
+
+def test_acks_are_never_rejected_and_the_newest_are_remembered(log, monkeypatch):
+    log.queue("q")
+    log.publish("q", 3)
+    held = [(caller, log.fetch(caller, "q", 1)) for caller in map(log.session, "abc")]
+    limit_table(log, monkeypatch, tables.REMEMBERED_ACKS, 50)
+    assert [log.settle(caller, "q", ids) for caller, ids in held] == [AckResult(1, ())] * 3
+    assert [not log.settle(caller, "q", ids).failed for caller, ids in held] == [False, True, True]
+
+
+def test_longest_idle_producer_is_forgotten(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.PRODUCERS, 2)
+    log.queue("q")
+    for producer in (b"a", b"b", b"c"):
+        log.do(frame(log.root, ("q", b"body"), producer=producer, sequence=1))
+    assert [log.machine.last_sequence(log.root, each) for each in (b"a", b"b", b"c")] == [0, 1, 1]
+
+
+def test_records_of_deleted_messages_and_orphans_replace_the_oldest(log, monkeypatch):
+    monkeypatch.setattr(deleted_messages, "_RANGES_AT_ONCE_MAX", 1)
+    monkeypatch.setattr(orphans, "_ORPHANS_MIN", 1)
+    log.queue("q")
+    state = log.machine._state
+    queue = state.find_queue(log.root, "q")
+    limit_table(log, monkeypatch, tables.DELETED_RANGES, 2)
+    for _ in range(4):
+        log.publish("q")
+        log.fetch(log.root, "q")
+        log.do(c.Purge(log.root, "q", include_leased=True))
+    assert rows(log, tables.DELETED_RANGES) == 2
+    limit_table(log, monkeypatch, tables.ORPHANS, 2)
+    queue.has_job_defaults = True
+    for key in range(4):
+        orphans.note_orphan(state, queue, key)
+    assert list(queue.orphans) == [2, 3]
