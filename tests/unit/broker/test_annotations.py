@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 needs_lazy_imports = pytest.mark.skipif(sys.version_info < (3, 15), reason="`lazy import` is new in Python 3.15")
 # As release 0.11.0 builds it on Python 3.12.
 KEY = "charge:76c720d1e46489c8bebfe6200837ec2b"
+TENANT_KEY = "charge:10d924719bb81baac6932f3076adedcd"  # With a tenant that is no argument.
 
 
 @dataclasses.dataclass
@@ -66,19 +67,19 @@ class Handler:
 @pytest.mark.parametrize("options", [{"tenant": "account"}, {"tenant": tenant_of}, {"base": TenantTask}])
 def test_celery_task_keeps_its_tenant_and_key(options: dict[str, Any]) -> None:
     app = new_app(task_serializer="pickle", task_default_queue="annotations")
-    task = app.task(charge, name="charge", shared=False, unique=True, unique_per_tenant=False, **options)
+    task = app.task(charge, name="charge", shared=False, unique=True, **options)
     assert options_of(app.tasks["charge"]).tenant_of(("acme", 1), {}) == "acme"
     task.delay("acme", 3)
-    assert KEY in take_headers(app).values()
+    assert (KEY if options.get("tenant") == "account" else TENANT_KEY) in take_headers(app).values()
 
 
 @pytest.mark.parametrize("tenant", ["account", tenant_of])
 def test_dramatiq_actor_keeps_its_tenant_and_key(tenant: object) -> None:
-    options = {"tenant": tenant, "unique": True, "unique_per_tenant": False}
+    options = {"tenant": tenant, "unique": True}
     dramatiq.actor(charge, broker=(broker := SyblineBroker()), **options)
     found = broker._job_options["charge"]
     assert found.tenant_of(("acme", 3), {}) == "acme"
-    assert KEY in found.unique_headers(("acme", 3), {}).values()
+    assert (KEY if tenant == "account" else TENANT_KEY) in found.unique_headers(("acme", 3), {}, "acme").values()
     stub = StubBroker(middleware=[JobMiddleware()])
     dramatiq.actor(charge, broker=stub, **options).send("acme", 3)
     assert stub.queues["default"].qsize() == 1

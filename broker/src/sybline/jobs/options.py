@@ -32,9 +32,9 @@ OPTION_NAMES: Final = (
     "unique",
     "unique_until",
     "unique_for",
-    "unique_per_tenant",
     "inherit_tenant",
     "debounce",
+    "unique_per_tenant",  # It is no option. Celery would ignore the name, although False asks for other keys.
 )
 KEY_HEADERS: Final = (UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER, UNIQUE_FOR_HEADER)  # A retry keeps them.
 log = logging.getLogger(__name__)
@@ -64,10 +64,9 @@ class JobOptions:
         self._unique = self._read_unique(True if self.debounce_s and unique is None else unique)
         self._rule = self._read_rule(options.get("unique_until"), options.get("unique_for"))
         self.inherits_tenant = self._read_flag(options, "inherit_tenant", default=True)
-        # A function can take the tenant from its context, so that equal arguments mean different jobs.
-        self._is_per_tenant = self._read_flag(options, "unique_per_tenant", default=callable(self._tenant))
-        if options.get("unique_per_tenant") and self._unique is None:
-            raise ValueError(f"{name}: unique_per_tenant needs the option unique or debounce")
+        if options.get("unique_per_tenant") not in (None, True):
+            advice = "give a job that all tenants share no tenant, and inherit_tenant=False"
+            raise ValueError(f"{name}: a unique key always includes the tenant, so remove unique_per_tenant; {advice}")
         self.has_headers = self._tenant is not None or self._unique is not None
         reads_arguments = bool(self._unique) or isinstance(self._tenant, str)
         self._may_shift = reads_arguments and may_shift_arguments(declared or function)
@@ -192,7 +191,8 @@ class JobOptions:
             raise TypeError(f"{self._name}: {error}; name only the other arguments in the option unique") from None
         if self._may_shift and not all(name in kwargs for name in self._unique):
             values |= self._read_other_positions(args)
-        hashed = [tenant, values] if tenant and self._is_per_tenant else values
+        is_among_values = isinstance(self._tenant, str) and str(values.get(self._tenant, "")) == tenant
+        hashed = [tenant, values] if tenant and not is_among_values else values
         digest = hashlib.sha256(json.dumps(hashed, sort_keys=True).encode()).hexdigest()[:32]
         return f"{self._name}:{digest}"
 

@@ -40,17 +40,27 @@ def count_keys(app: Any) -> int:
     return len({each[KEY] for each in take_all(app)})
 
 
-@pytest.mark.parametrize(("options", "keys"), [({}, 2), ({"unique_per_tenant": False}, 1)])
-def test_tenant_from_a_function_is_part_of_the_key(app, options, keys) -> None:
+def test_tenant_from_a_function_is_part_of_the_key(app) -> None:
     tenants = iter("aba")
-    task = app.task(sync, shared=False, unique=True, tenant=lambda account: next(tenants), **options)
+    task = app.task(sync, shared=False, unique=True, tenant=lambda account: next(tenants))
     group([task.s(1)] * 3).delay()
-    assert count_keys(app) == keys
+    assert count_keys(app) == 2
+
+
+@pytest.mark.parametrize("options", [{"unique": ["invoice"]}, {"unique": []}, {"unique": True}])
+def test_tenant_is_part_of_the_key_whichever_arguments_are_compared(app, options) -> None:
+    @app.task(shared=False, tenant="account", **options)
+    def mail(account, invoice): ...
+
+    for account in "aba":
+        mail.delay(account, 1)
+    mail.apply_async(["a", 1], headers={TENANT: "c"})
+    assert count_keys(app) == 3
 
 
 @pytest.mark.parametrize(
     ("options", "keys", "tenants"),
-    [({}, 1, ["a", "b"]), ({"unique_per_tenant": True}, 2, ["a", "b"]), ({"inherit_tenant": False}, 1, [None, None])],
+    [({}, 2, ["a", "b"]), ({"unique_per_tenant": True}, 2, ["a", "b"]), ({"inherit_tenant": False}, 1, [None, None])],
 )
 def test_task_chooses_what_an_inherited_tenant_means(app, options, keys, tenants) -> None:
     child = app.task(sync, shared=False, unique=True, **options)
@@ -193,7 +203,7 @@ def test_retry_carries_its_own_error_only(app, sends_exceptions: bool) -> None:
         ({"tenant": "acount"}, 7, {}, "not one of its arguments"),
         ({"tenant": "account"}, {"id": 7}, {}, "a tenant must be"),
         ({"unique": True}, 7, {"unique": False}, "an option of a task"),
-        ({"unique_per_tenant": True}, 7, {}, "needs the option unique"),
+        ({"unique": True, "unique_per_tenant": False}, 7, {}, "always includes the tenant"),
         ({"inherit_tenant": "no"}, 7, {}, "must be True or False"),
         ({}, 7, {"countdown": 10**9}, "a delay can be at most"),
     ],
