@@ -2,17 +2,17 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
+from amqp.exceptions import ChannelError, MessageNacked
 from kombu.exceptions import InconsistencyError
 
 from sybline.amqp_codec import extensions
 from sybline.celery import patches
+from sybline.celery.mixins import Extension, extend
 from sybline.client.amqp_workers.leases import Lease, send_verdict
 from sybline.jobs.endings import Ending, with_ending
 from sybline.jobs.support import UnsupportedBrokerError, check_amqp_server
-
-NO_QUEUE_TEXT: Final = "no queue is bound to the task's exchange and routing key"
 
 
 def uses_amqp(connection: Any) -> bool:
@@ -34,28 +34,51 @@ def check_broker(channel: Any) -> None:
     check_amqp_server(channel.connection.server_properties)
 
 
-def publish_confirmed(channel: Any, send: Callable[[], object], *, needs_route: bool) -> bool:
+class ConfirmGuard(Extension):
+    """A mixin for a channel. py-amqp takes any confirm for that of its latest publish, so none may stay unread."""
+
+    connection: Any
+
+    def basic_publish_confirm(self, *values: Any, **options: Any) -> Any:
+        connection = self.connection
+        try:
+            return self._inherited.basic_publish_confirm(*values, **options)
+        except MessageNacked, ChannelError:  # These are the broker's response.
+            raise
+        except BaseException:
+            if connection is not None:
+                connection.collect()
+            raise
+
+
+def publish_confirmed(channel: Any, send: Callable[[], object]) -> bool:
     """Call `send`, which publishes one task, and wait for the confirm. Return whether it was a duplicate."""
-    client, returned = channel.connection.client, list[str]()
+    check_broker(channel)
+    client, returned = channel.connection.client, dict[str, tuple[str, str]]()  # The routes, by reply text.
     # Only channels with tasks get confirms. Events need none, and their confirms can block a gevent worker.
     if client.transport_options.get("confirm_publish", True):
-        patches.CONFIRMS.apply(channel, channel.basic_publish_confirm)
+        patches.CONFIRMS.apply(channel, extend(channel, ConfirmGuard).basic_publish_confirm)
 
-    def on_return(error: Any, *_: Any) -> None:
-        returned.append(error.reply_text)
+    def on_return(error: Any, exchange: str, key: str, _message: Any) -> None:
+        returned[error.reply_text] = exchange, key
 
     handlers = channel.events["basic_return"]
     handlers.add(on_return)
     try:
         for _ in range(2):
             send()
-            if returned != ["NO_ROUTE"] or not needs_route:
+            if (route := returned.pop("NO_ROUTE", None)) is None:
                 return extensions.DUPLICATE_TEXT in returned
-            returned.clear()
             client.declared_entities.clear()  # The queue may have been deleted since its declaration.
     finally:
         handlers.discard(on_return)
-    raise InconsistencyError(NO_QUEUE_TEXT)
+    raise no_route_error(*route)
+
+
+def no_route_error(exchange: Any, key: str) -> Any:
+    """Return the error for a task that has reached no queue. `exchange` is a name or kombu's object."""
+    name = getattr(exchange, "name", exchange)
+    return InconsistencyError(f"no queue is bound to the task's exchange and routing key ({name!r}, {key!r})")
 
 
 def set_slots(channel: Any, count: int, order: Sequence[str]) -> None:

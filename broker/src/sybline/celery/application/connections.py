@@ -16,11 +16,14 @@ from typing import Any, Final
 
 from amqp import spec
 from amqp.exceptions import AMQPError, NotAllowed, RecoverableChannelError, RecoverableConnectionError
+from amqp.transport import SSLTransport
 from kombu.exceptions import OperationalError
 from kombu.utils.functional import maybe_list
 from kombu.utils.url import parse_url
 
-from sybline.amqp_codec.extensions import PING_CAPABILITY
+from sybline.amqp_codec.extensions import EARLY_RETURNS_PROPERTY, PING_CAPABILITY
+from sybline.celery.application.tls import TrustingTransport, verifying_name
+from sybline.celery.channels import ConfirmGuard
 from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client.amqp_workers import failover as job_failover
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, Traffic, current_send, shortest
@@ -114,12 +117,14 @@ def establish(original: Callable[[], Any], client: Any, *_: Any) -> Any:
         if (url := urls[addresses[at]]) and addresses[at] != _address(client.hostname, client.port):
             client.switch(url)
         client.password = client.password or client.transport_options.password  # kombu forgets it at each failover.
-        if _is_amqp(client):
-            transport = extend(client.transport, _WatchedTransport)
-            chosen = with_mixin(type(transport).Connection, WatchedConnection)
-            transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s, client.password)
-        try:
+        if not _is_amqp(client):
             return original()
+        transport = extend(client.transport, _WatchedTransport)
+        chosen = with_mixin(type(transport).Connection, WatchedConnection)
+        try:
+            with verifying_name(client) as tls:
+                transport.Connection = partial(_create_connection, chosen, addresses[at], limit_s, client.password, tls)
+                return original()
         except NotAllowed:
             note_refused_login()
             raise
@@ -139,12 +144,14 @@ def _address(host: str | None, port: int | None) -> str:
     return f"{host}" if port in (None, 5671, 5672) else f"{host}:{port}"
 
 
-def _create_connection(chosen: Any, address: str, limit_s: float, given: Any, /, **options: Any) -> Any:
-    options["connect_timeout"] = shortest(options["connect_timeout"], limit_s)
+def _create_connection(chosen: Any, address: str, limit_s: float, given: Any, tls: Any, /, **options: Any) -> Any:
+    options |= {"ssl": tls, "connect_timeout": min(options["connect_timeout"] or job_failover.CONNECT_S, limit_s)}
     if callable(options["password"]):  # kombu calls it only from 5.7 on.
         options["password"] = options["password"]()
-    options["client_properties"] = {**(options.get("client_properties") or {}), **new_client_properties()}
+    own = {**new_client_properties(), EARLY_RETURNS_PROPERTY: True}
+    options["client_properties"] = {**(options.get("client_properties") or {}), **own}
     connection = chosen(**options)
+    connection.Channel = with_mixin(connection.Channel, ConfirmGuard)
     connection.address, connection.process, connection.secret = address, os.getpid(), options["password"]
     connection.read_token = given if callable(given) else None
     return connection
@@ -203,6 +210,10 @@ class WatchedConnection(Extension):
         self.on_unblocked = partial(set_blocked, False, self.on_unblocked)
         return watch
 
+    def Transport(self, *values: Any, **options: Any) -> Any:
+        transport = self._inherited.Transport(*values, **options)
+        return extend(transport, TrustingTransport) if isinstance(transport, SSLTransport) else transport
+
     def dispatch_method(self, method_sig: tuple[int, int], payload: bytes, content: Any) -> Any:
         if method_sig == spec.Connection.Blocked:  # py-amqp drops the reason, which follows the ids and its length.
             self._alarm = bytes(payload[5:]).decode(errors="replace")
@@ -239,13 +250,25 @@ class WatchedConnection(Extension):
         """Wait for a method. Heartbeats do not restart the timeout, because our pings cause some."""
         self._raise_if_lost()
         send = current_send.get()
+        try:
+            self._drain(timeout, send)
+        except TimeoutError, AMQPError:
+            raise
+        except BaseException:
+            if send is not None:  # The response of an interrupted send, or a part of it, would reach the next one.
+                self.collect()
+            raise
+
+    def _drain(self, timeout: float | None, send: Send | None) -> None:
         if not self.on_open.ready:
             self._inherited.drain_events(timeout if send is None else shortest(timeout, send.remaining_s()))
             return
         if timeout == 0:
             self._poll()
             return
-        left_s = timeout or self.sock.gettimeout() or self.read_timeout or math.inf
+        # With TLS, py-amqp leaves the socket with the timeout of its connect. An alarm would then fail a job's end.
+        own_s = None if send is not None and send.continues_job else self.sock.gettimeout()
+        left_s = timeout or own_s or self.read_timeout or math.inf
         if send is None and any(each.is_closing for each in self.channels.values()):
             send = Send()  # A close deserves no more time than a send.
         self._wait(left_s, send)

@@ -114,7 +114,7 @@ class Record:
         handlers.add(on_return)
         try:
             send = partial(producer.publish, "", headers=headers, retry=False, **self.route, **TIMEOUTS)
-            publish_confirmed(producer.channel, send, needs_route=False)
+            publish_confirmed(producer.channel, send)
         finally:
             handlers.discard(on_return)
         return ScheduleState(*(int(fields[each]) for each in ScheduleState._fields)) if fields else None

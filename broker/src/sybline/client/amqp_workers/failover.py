@@ -20,7 +20,6 @@ RESPONSE_S: Final = 10.0  # A member may answer pings, and yet be unable to comm
 SENDER_TICK_S: Final = 0.25
 WORKER_TICK_S: Final = 1.0
 SPARE_CONNECTS: Final = 2  # So many connects of a send may time out without using up one of its retries.
-OUTAGE_S: Final = 300.0  # A send that continues a job reconnects for this long, because its error would fail that job.
 _RECONNECT_PAUSE_S: Final = 2.0
 _UNREAD_BYTES_MAX: Final = 32 << 10  # Half of the first window that Linux gives a peer.
 _left_at_s: dict[str, float] = {}  # When this process last gave up on each of its configured addresses.
@@ -40,14 +39,17 @@ def read_send_timeout(value: object) -> float:
 
 
 class Send:
-    """One call that sends a job, with all its attempts. Within its block, it is the `current_send`."""
+    """One call that sends a job, with all its attempts. Within its block, it is the `current_send`.
+
+    One that `continues_job` waits until the broker is back, whatever the timeout. Its error would fail a job that has
+    succeeded, and its wait is part of that job's run.
+    """
 
     def __init__(self, timeout_s: float = math.inf, *, continues_job: bool = False) -> None:
-        self.timeout_s = timeout_s
-        self.reconnects_until_s = monotonic() + OUTAGE_S if continues_job else -math.inf
+        self.timeout_s, self.continues_job = math.inf if continues_job else timeout_s, continues_job
         self.connect_timeouts = 0
         self.alarm = ""  # The one that it has last waited for.
-        self._ends_s = monotonic() + timeout_s
+        self._ends_s = monotonic() + self.timeout_s
 
     def __enter__(self) -> Self:
         self._token = current_send.set(self)
@@ -97,13 +99,13 @@ def connect_to_any[T](
     `connect` gets the index of an address and the most seconds that it may take, and raises TimeoutError after those or
     its own. Such an address is tried again, because it may be that of a proxy.
     """
-    while monotonic() < send.reconnects_until_s:
+    while send.continues_job:
         send.connect_timeouts = 0
         try:
             return _try_each(send, addresses, connect, errors)
         except errors as error:
             log.warning("A job cannot continue until the broker is back: %r", error)
-            sleep(min(_RECONNECT_PAUSE_S, send.remaining_s()))
+            sleep(_RECONNECT_PAUSE_S)
     return _try_each(send, addresses, connect, errors)
 
 

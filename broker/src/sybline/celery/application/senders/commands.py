@@ -9,7 +9,7 @@ from typing import Any, Final
 from kombu.exceptions import OperationalError
 
 from sybline.celery.application.connections import as_kombu_error, new_send
-from sybline.celery.application.senders.outgoing import OutgoingTask
+from sybline.celery.application.senders.outgoing import FullQueueError, Notice
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, serialize
 from sybline.celery.mixins import Extension, extend
 from sybline.client.amqp_workers.failover import RESPONSE_S, current_send
@@ -54,15 +54,6 @@ class _Mailbox(Extension):
             yield _CommandProducer(app, producer) if is_confirmed else producer
 
 
-class _FullQueueError(Exception):
-    """A listener's queue has rejected a command. kombu must not retry that, which would last as long as it is full."""
-
-
-class _Command(OutgoingTask):
-    def nack_error(self, reason: str) -> Any:
-        return _FullQueueError(reason)
-
-
 class _CommandProducer:
     """Stands for a kombu producer while one command is published."""
 
@@ -73,13 +64,13 @@ class _CommandProducer:
         return getattr(self._producer, name)
 
     def publish(self, body: Any, **options: Any) -> None:
-        serialize(command := _Command(body["method"], {}, body=body, options=options))
+        serialize(command := Notice(body["method"], {}, body=body, options=options))
         pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S, waits_for_alarm=False)
         try:
             with _sending(self._producer.connection):
                 pipeline.add(command)
                 pipeline.flush()
-        except _FullQueueError as error:
+        except FullQueueError as error:
             log.warning("The command %s was rejected by a full queue: %s", body["method"], error)
         except OperationalError as error:
             if not pipeline.is_blocked:

@@ -11,6 +11,7 @@ from celery.backends.base import DisabledBackend
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.channels import check_broker, publish_confirmed, uses_amqp
+from sybline.client.amqp_workers.failover import current_send
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 # The keywords of a call that continues a job. The last counts only if the running task has a successor.
@@ -58,7 +59,7 @@ class OutgoingTask:
             self.may_have_copy |= self.state == "unconfirmed"
             self.state = "unconfirmed"
             try:
-                return publish_confirmed(producer.channel, send, needs_route=bool(self.options.get("declare")))
+                return publish_confirmed(producer.channel, send)
             except connection.channel_errors as error:
                 if not isinstance(error, connection.connection_errors):
                     self.on_rejected()
@@ -85,7 +86,9 @@ class OutgoingTask:
 
     def outlasts_outage(self, app: Any) -> bool:
         """Return whether the task continues a job, and its application has left the retries of a send on."""
-        return self.continued_request(app) is not None and bool(self.call.get("retry", app.conf.task_publish_retry))
+        outer = current_send.get()  # Error callbacks have one, also where no task is running.
+        continues_job = (outer is not None and outer.continues_job) or self.continued_request(app) is not None
+        return continues_job and bool(self.call.get("retry", app.conf.task_publish_retry))
 
     def nack_error(self, reason: str) -> Any:
         text = f"the broker has rejected the task {self.name}; its queue may be full"
@@ -113,3 +116,14 @@ class OutgoingTask:
             request = Context(id=self.id, correlation_id=self.id, reply_to=self.options.get("reply_to"))
             reason = f"dropped as a duplicate of the task with the unique key {headers.get(UNIQUE_KEY_HEADER)}"
             app.backend.mark_as_revoked(self.id, reason, request=request)
+
+
+class FullQueueError(Exception):
+    """A full queue has rejected a `Notice`. kombu must not retry that, which would last as long as it is full."""
+
+
+class Notice(OutgoingTask):
+    """A command of remote control or a result. It is for those who listen now, so it needs no route."""
+
+    def nack_error(self, reason: str) -> Any:
+        return FullQueueError(reason)

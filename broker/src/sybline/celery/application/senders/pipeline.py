@@ -7,7 +7,7 @@ from functools import partial
 from time import monotonic
 from typing import Any, Final
 
-from kombu.exceptions import InconsistencyError, OperationalError
+from kombu.exceptions import OperationalError
 from kombu.serialization import dumps
 from kombu.transport.pyamqp import Channel
 
@@ -16,7 +16,7 @@ from sybline.amqp_codec.extensions import DUPLICATE_TEXT, NACK_REASON_CODE
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
 from sybline.celery.application.connections import BlockedWriteError, WatchedConnection, write_in_time
 from sybline.celery.application.senders.outgoing import OutgoingTask
-from sybline.celery.channels import NO_QUEUE_TEXT, check_broker, uses_amqp
+from sybline.celery.channels import check_broker, no_route_error, uses_amqp
 from sybline.celery.mixins import extend
 from sybline.client.amqp_workers.failover import RESPONSE_S, avoid
 from sybline.client.amqp_workers.producers import Producer, ProducerPool
@@ -189,7 +189,7 @@ class Pipeline:
 
     def abort(self) -> None:
         """Drop the connection if it may be blocked, or in the middle of a frame."""
-        if any(each.state == "unconfirmed" for each in self._open.values()):
+        if any(each.state != "rejected" for each in self._open.values()):
             self._drop_connection()
         self._release_numbers()
 
@@ -280,8 +280,9 @@ class Pipeline:
             self._numbers = self._numbers or self._number_pool.acquire()
             task.number = self._numbers.next_number()
         task.state, channel.task, channel.on_return = "unconfirmed", task, self._producer.on_return
-        usual, self._producer.channel = self._producer.channel, channel
+        usual = self._producer.channel
         try:
+            self._producer.channel = channel
             own = {"retry": False, "timeout": self._timeout_s, "declare": self._find_undeclared(task)}
             self._producer.publish(task.body, **(task.options | own))
         finally:
@@ -296,7 +297,7 @@ class Pipeline:
     def _on_confirm(self, channel: _ConfirmChannel, task: OutgoingTask, is_acked: bool) -> None:
         key = task.options.get("correlation_id")
         returned = channel.returned.pop(key, "")
-        if is_acked and not (returned == "NO_ROUTE" and task.options.get("declare")):
+        if is_acked and returned != "NO_ROUTE":
             task.on_confirmed(is_duplicate=returned == DUPLICATE_TEXT)
             self.confirmed.append(self._open.pop(key))
             self._bytes -= len(task.body)
@@ -306,6 +307,6 @@ class Pipeline:
         if not is_acked:
             self._rejection = task.nack_error(returned)
         elif task.was_unroutable:
-            self._rejection = InconsistencyError(NO_QUEUE_TEXT)
+            self._rejection = no_route_error(task.options["exchange"], task.options["routing_key"])
         else:
             task.was_unroutable = True

@@ -13,6 +13,7 @@ from typing import Any, Final
 from celery import Celery
 from celery.app.amqp import task_message
 from celery.utils.imports import instantiate
+from kombu.common import Broadcast
 
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
@@ -24,6 +25,7 @@ from sybline.celery.application.senders.batches import batch_of, flush_batches
 from sybline.celery.application.senders.expiry import with_expiry
 from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, needs_own_channel
+from sybline.celery.application.senders.results import ResultSending, choose_pool
 from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.application.senders.task_headers import TaskHeaders
 from sybline.celery.channels import uses_amqp
@@ -31,6 +33,7 @@ from sybline.celery.messages import ETA_HEADER, pack_properties
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
+from sybline.client.amqp_workers.failover import CONNECT_S, Send
 from sybline.client.amqp_workers.producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 from sybline.util.signatures import read_signature
@@ -61,6 +64,7 @@ class _Application(Extension):
 
     conf: Any
     sybline_options = SetupOptions()
+    _sybline_connect_s = CONNECT_S
 
     def send_task(self, name: str, *values: Any, **options: Any) -> Any:
         call = options | dict(zip(_PARAMETERS, values, strict=False))
@@ -70,10 +74,16 @@ class _Application(Extension):
         return _send(self, OutgoingTask(name, call), send, values, options)
 
     def connection_for_read(self, *values: Any, **options: Any) -> Any:
-        return connections.create_watched(self._inherited.connection_for_read, self.conf, *values, **options)
+        return self._create_watched(self._inherited.connection_for_read, *values, **options)
 
     def connection_for_write(self, *values: Any, **options: Any) -> Any:
-        return connections.create_watched(self._inherited.connection_for_write, self.conf, *values, **options)
+        return self._create_watched(self._inherited.connection_for_write, *values, **options)
+
+    def _create_watched(self, create: Callable[..., Any], *values: Any, **options: Any) -> Any:
+        """Keep the last timeout, because a worker under gevent removes the setting."""
+        self._sybline_connect_s = self.conf.broker_connection_timeout or self._sybline_connect_s
+        options["connect_timeout"] = options.get("connect_timeout") or self._sybline_connect_s
+        return connections.create_watched(create, self.conf, *values, **options)
 
     def finalize(self, *values: Any, **options: Any) -> None:
         """In a spawned process, `setup` runs before the signal `on_after_finalize` exists."""
@@ -115,7 +125,7 @@ def _has_quorum_queues(app: Any) -> bool:
     return "quorum" in (*types, app.conf.get("task_create_missing_queue_type"))
 
 
-class _Backend(JobBackend):
+class _Backend(ResultSending, JobBackend):
     """Ends the wait for confirms before a result is read. A task that is not stored would never get one."""
 
     def get_task_meta(self, *values: Any, **options: Any) -> Any:
@@ -130,6 +140,10 @@ class _Backend(JobBackend):
         flush_batches()
         return self._inherited.iter_native(*values, **options)
 
+    def _call_task_errbacks(self, *values: Any, **options: Any) -> Any:
+        with Send(continues_job=True):
+            return super()._call_task_errbacks(*values, **options)
+
 
 class _Amqp(Extension):
     app: Any
@@ -137,6 +151,10 @@ class _Amqp(Extension):
     @cached_property
     def sybline_producers(self) -> ProducerPool:
         return ProducerPool()
+
+    @property
+    def producer_pool(self) -> Any:
+        return choose_pool(self.app, self._inherited.producer_pool)
 
     def _create_task_sender(self) -> Callable[..., Any]:
         send = self._inherited._create_task_sender()
@@ -147,7 +165,8 @@ class _Amqp(Extension):
                 own = TaskHeaders(self.app, name, call, is_relayed=is_relayed)
                 changed = options | _adapt_message(task, message, own, producer.connection)
                 changed |= date_task(self.app, task.call, task.continued_request(self.app))
-                return send(_TaskProducer(self.app, task, message.headers, producer), name, message, *values, **changed)
+                own_producer = _TaskProducer(self.app, task, message.headers, producer, options.get("queue"))
+                return send(own_producer, name, message, *values, **changed)
 
             if not hasattr(message, "headers"):  # Celery's sender takes any tuple.
                 message = task_message(*message)
@@ -182,14 +201,22 @@ def _adapt_message(task: OutgoingTask, message: Any, own: TaskHeaders, connectio
         return {"headers": headers}
     if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
         headers[RETURN_DUPLICATE_HEADER] = True
-    return {"headers": headers, "mandatory": True}
+    return {"headers": headers, "mandatory": task.call.get("mandatory") is not False}
+
+
+def _is_broadcast(app: Any, queue: Any, exchange: Any) -> bool:
+    """Return whether a task is for the workers that run now. Their queues end with them, and there may be none."""
+    if not (name := getattr(exchange, "name", exchange)):
+        return False
+    fanouts = [each for each in list(app.amqp.queues.values()) if getattr(each.exchange, "type", "") == "fanout"]
+    return any(isinstance(each, Broadcast) and each.exchange.name == name for each in (queue, *fanouts))
 
 
 class _TaskProducer:
     """Stands for a kombu producer while Celery publishes one task, and then the event `task-sent`."""
 
-    def __init__(self, app: Any, task: OutgoingTask, headers: dict[str, Any], producer: Any) -> None:
-        self._app, self._task, self._headers, self._producer = app, task, headers, producer
+    def __init__(self, app: Any, task: OutgoingTask, headers: dict[str, Any], producer: Any, queue: Any) -> None:
+        self._app, self._task, self._headers, self._producer, self._queue = app, task, headers, producer, queue
         self._pipeline: Pipeline | None = None
 
     def __getattr__(self, name: str) -> Any:
@@ -210,6 +237,8 @@ class _TaskProducer:
 
     def _adapt_options(self, options: dict[str, Any]) -> dict[str, Any]:
         """Return the final options. Receivers of `before_task_publish` may have changed them until now."""
+        if _is_broadcast(self._app, self._queue, options.get("exchange")):
+            options = options | {"mandatory": False}
         if own := pack_properties(options):
             options = options | {"headers": options["headers"] | own}
         if options.get("expiration") is None:
