@@ -155,6 +155,7 @@ LATE_ACKS_OF_DEAD_LETTERS: Final = 12  # A late ack deletes the dead letter that
 HASHED_IDEMPOTENCY_KEYS: Final = 12  # The state has only the hash of a new idempotency key (P-8).
 SECONDS_AFTER_DOWNTIME: Final = 12  # No message shares its second of log time with one from before a downtime (L-10).
 TABLE_SHARES: Final = 12  # Each table that grows with the rate of calls has a share of the leader's memory (Z-9).
+LOG_GAPS: Final = 12  # A recovery marks the gaps in the log, and the replay keeps the messages in doubt (C-12).
 
 
 def unsupported_version_message(version: int) -> str:
