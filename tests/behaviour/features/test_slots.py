@@ -75,7 +75,10 @@ async def test_slot_goes_to_a_later_queue_once_another_worker_has_the_urgent_mes
 
 @pytest.mark.parametrize(
     "arguments",
-    [{}, {"slots": -1}, {"slots": 1, "order": "a"}, {"slots": 1, "order": [1]}, {"slots": 1, "order": ["a"] * 101}],
+    [
+        *({}, {"slots": -1}, {"slots": 1, "waiting": 1}, {"slots": 1, "waiting": [[1]]}),
+        *({"slots": 1, "order": "a"}, {"slots": 1, "order": [1]}, {"slots": 1, "order": ["a"] * 101}),
+    ],
 )
 async def test_invalid_slots_close_the_channel(amqp, arguments) -> None:
     reply = await (await amqp.channel()).ask("queue.declare", queue=SLOTS, arguments=arguments)

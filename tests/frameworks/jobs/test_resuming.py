@@ -137,8 +137,6 @@ async def test_jobs_start_once_through_a_stop_a_crash_and_a_silent_path(tmp_path
         path.member = 3
         cluster[2].kill()
         await scene.wait_for_resumes()
-        if kind == "dramatiq":  # Only pika's heartbeats watch a connection before its consumer has started.
-            await app.wait(scene.has_consumer, "the worker has reconnected")
         path.silence()
         await scene.end_jobs(*names)  # Their verdicts are lost.
         await app.wait_until_empty(broker)
@@ -176,7 +174,8 @@ async def test_stopping_worker_resumes_and_delivers_its_last_ack(tmp_path: Path,
 
 
 @pytest.mark.parametrize("kind", ["prefork", "threads", "dramatiq"])
-async def test_prefetched_jobs_start_once_without_a_failed_attempt(tmp_path: Path, kind: str) -> None:
+async def test_prefetched_jobs_start_once_without_a_failed_attempt(tmp_path: Path, kind: str, monkeypatch) -> None:
+    monkeypatch.setenv("dramatiq_queue_prefetch", "6")
     async with working(tmp_path, kind, flags="" if kind == "dramatiq" else "--prefetch-multiplier 2") as scene:
         await scene.start_jobs("a", "b", "c")
         await scene.app.run("for name in 'def': send(name)")

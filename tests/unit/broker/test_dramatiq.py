@@ -4,8 +4,7 @@ import asyncio
 import os
 import subprocess
 import threading
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import closing
 from functools import partial
 from typing import Any
 from unittest.mock import Mock
@@ -15,51 +14,23 @@ import pytest
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.brokers.stub import StubBroker
 from dramatiq.errors import QueueJoinTimeout
-from dramatiq.middleware import AgeLimit, Pipelines, Retries
+from dramatiq.middleware import AgeLimit
 from dramatiq.results import Results
 from dramatiq.results.backends import StubBackend
 
 from sybline.dramatiq import JobMiddleware, SyblineBroker, UnsupportedBrokerError
 from sybline.jobs import unknown_jobs
-from sybline.v1 import queues_pb2 as pb
 from sybline.v1.accounts_pb2 import ListSessionsRequest
 from tests.support.admin_cli import ask
-from tests.support.amqp import Amqp, serving_amqp
+from tests.support.amqp import serving_amqp
 from tests.support.celery_apps import url_of
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
+from tests.support.dramatiq_apps import peek, queue, serving, work_until, working
 from tests.support.python_client import connect
 from tests.support.waiting import HANG_S, wait_for
 from tests.unit.broker.amqp.steps import pass_time
 
 pytestmark = pytest.mark.slow
-
-
-@asynccontextmanager
-async def serving(*middleware: Any, **options: Any) -> AsyncIterator[tuple[Amqp, Any]]:
-    async with serving_amqp() as amqp:
-        retries = Retries(min_backoff=600_000)
-        broker = SyblineBroker(url=url_of(amqp), middleware=[Pipelines(), retries, *middleware], **options)
-        await asyncio.to_thread(broker.declare_queue, "default", ensure=True)
-        try:
-            yield amqp, broker
-        finally:
-            await asyncio.to_thread(broker.close)
-
-
-async def work_until(broker: Any, condition: Any) -> None:
-    (worker := dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)).start()
-    try:
-        await wait_for(condition, what="the worker has done its part")
-    finally:
-        await asyncio.to_thread(worker.stop)
-
-
-def queue(amqp: Amqp, name: str = "default") -> Any:
-    return amqp.api.log.machine.queue(name)
-
-
-async def peek(amqp: Amqp, name: str = "default") -> Any:
-    return (await ask(amqp.api.address, "Queues.PeekMessages", pb.PeekMessagesRequest(name=name))).messages
 
 
 def fail(account, version=0):
@@ -213,12 +184,12 @@ async def test_second_worker_of_a_process_has_its_own_prefetch() -> None:
 
     async with serving() as (_, broker):
         actor = dramatiq.actor(hold, broker=broker)
-        for number in range(4):
+        for number in range(2):
             await asyncio.to_thread(actor.send, number)
         workers = [dramatiq.Worker(broker, worker_threads=1, worker_timeout=50) for _ in range(2)]
         try:
             workers[0].start()
-            await wait_for(lambda: started and workers[0].work_queue.qsize(), what="the first worker is full")
+            await wait_for(lambda: started, what="the first worker is full")
             workers[1].start()
             await wait_for(lambda: len(started) == 2, what="the second worker runs a job")
         finally:
@@ -314,7 +285,9 @@ async def test_paused_worker_gives_up_its_waiting_jobs_and_runs_each_once(monkey
         actor = dramatiq.actor(work, broker=broker)
         for name in ("running", "waiting"):
             await asyncio.to_thread(actor.send, name)
-        (worker := dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)).start()
+        worker = dramatiq.Worker(broker, worker_threads=1, worker_timeout=50)
+        worker.queue_prefetch = 3
+        worker.start()
         try:
             await wait_for(lambda: starts and worker.work_queue.qsize(), what="the prefetch")
             pausing = asyncio.create_task(asyncio.to_thread(worker.pause))
@@ -328,3 +301,64 @@ async def test_paused_worker_gives_up_its_waiting_jobs_and_runs_each_once(monkey
         finally:
             may_end.set()
             await asyncio.to_thread(worker.stop)
+
+
+async def test_worker_takes_one_job_for_each_thread() -> None:
+    starts, may_end = [], threading.Semaphore(0)
+    async with serving() as (amqp, broker), connect(amqp.api) as admin:
+        actor = dramatiq.actor(
+            lambda: starts.append(None) or may_end.acquire(timeout=HANG_S), actor_name="job", broker=broker
+        )
+        for _ in range(4):
+            await asyncio.to_thread(actor.send)
+        async with working(broker, threads=2):
+            await wait_for(lambda: len(starts) == 2, what="both threads are busy")
+            await admin.update_queue("default", paused=True)
+            may_end.release(4)
+            await wait_for(lambda: not queue(amqp).leased, what="the acks")
+        assert (len(starts), queue(amqp).ready) == (2, 2)
+
+
+@pytest.mark.parametrize("group", ["", "acme"])
+async def test_job_that_waits_behind_another_queue_is_requeued_at_a_pause(group: str) -> None:
+    starts, may_end = [], threading.Event()
+
+    def work(account):
+        starts.append(account)
+        may_end.wait(HANG_S)
+
+    async with serving() as (amqp, broker), connect(amqp.api) as admin:
+        busy = dramatiq.actor(work, actor_name="busy", queue_name="other", broker=broker)
+        actor = dramatiq.actor(work, broker=broker, tenant="account")
+        async with working(broker, threads=2) as worker:
+            for _ in range(2):
+                await asyncio.to_thread(busy.send, "busy")
+            await wait_for(lambda: len(starts) == 2, what="both threads are busy")
+            for account in ("acme", "globex"):
+                await asyncio.to_thread(actor.send, account)
+            await wait_for(lambda: worker.work_queue.qsize() == 2, what="the prefetch")
+            await (
+                admin.update_group("default", group, paused=True)
+                if group
+                else admin.update_queue("default", paused=True)
+            )
+            await wait_for(lambda: queue(amqp).leased == worker.work_queue.qsize() == bool(group), what="the requeue")
+            may_end.set()
+            await wait_for(lambda: starts[2:] == ["globex"] * bool(group) and not queue(amqp).leased, what="the acks")
+        assert [each.failures for each in await peek(amqp)] == [0] * (1 if group else 2)
+
+
+async def test_worker_declares_its_deleted_queue_again(caplog, monkeypatch) -> None:
+    monkeypatch.setattr("dramatiq.worker.CONSUMER_RESTART_DELAY_SECS", 0.05)
+    starts, may_end = [], threading.Event()
+    async with serving() as (amqp, broker), connect(amqp.api) as admin:
+        actor = dramatiq.actor(lambda: starts.append(None) or may_end.wait(HANG_S), actor_name="job", broker=broker)
+        await asyncio.to_thread(actor.send)
+        async with working(broker, threads=2):
+            await wait_for(lambda: starts, what="the job runs")
+            await admin.delete_queue("default")
+            await wait_for(lambda: getattr(queue(amqp), "has_job_defaults", False), what="the worker has declared it")
+            await asyncio.to_thread(actor.send)
+            await wait_for(lambda: len(starts) == 2, what="the next job runs")
+            may_end.set()
+    assert "too late" not in caplog.text

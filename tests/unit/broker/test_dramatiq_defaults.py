@@ -1,27 +1,25 @@
 """What a dramatiq worker does if its queue cannot get the job defaults."""
 
-from contextlib import nullcontext
-from contextvars import copy_context
-from unittest.mock import MagicMock
+import asyncio
 
+import dramatiq
 import pytest
-from dramatiq.errors import ConnectionClosed
-from pika.exceptions import ChannelClosedByBroker
 
-from sybline.dramatiq import SyblineBroker
-from sybline.dramatiq.headers import is_worker_consumer
+from tests.support.dramatiq_apps import queue, serving, working
+from tests.support.waiting import wait_for
+
+pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("queues", [None, {"mail": {}}, {"mail": {"rate_limit": "1/s"}}])
-def test_denied_defaults_stop_only_a_worker_that_has_limits(queues, caplog, monkeypatch) -> None:
-    connection, channel = MagicMock(), MagicMock()
-    monkeypatch.setattr(SyblineBroker, "connection", property(lambda _: connection, None, lambda _: None))
-    monkeypatch.setattr(SyblineBroker, "channel", channel)
-    broker = SyblineBroker(queues=queues)
-    connection._impl.params.virtual_host = "/"
-    channel.queue_declare.side_effect = ChannelClosedByBroker(403, "ACCESS_REFUSED")
-    (worker := copy_context()).run(is_worker_consumer.set, True)
-    has_limits = bool(queues and queues["mail"])
-    with pytest.raises(ConnectionClosed, match="ACCESS_REFUSED") if has_limits else nullcontext():
-        worker.run(broker._set_job_defaults, "mail")
-    assert ("ACCESS_REFUSED" in caplog.text) == (not has_limits)
+async def test_worker_consumes_only_once_its_queue_keeps_failed_jobs(caplog, monkeypatch) -> None:
+    monkeypatch.setattr("dramatiq.worker.CONSUMER_RESTART_DELAY_SECS", 0.05)
+    async with serving() as (amqp, broker):
+        await asyncio.to_thread(dramatiq.actor((ran := list[int]()).append, broker=broker).send, 1)
+        rejected = {"x-sybline-job-defaults": True, "x-sybline-job-limits": {"unknown_to_the_member": 1}}
+        with monkeypatch.context() as patch:
+            patch.setattr("sybline.dramatiq.broker.job_defaults_arguments", lambda *_: rejected)
+            async with working(broker):
+                await wait_for(lambda: caplog.text.count("sybline queues update default") > 1, what="it says why")
+                assert queue(amqp).ready == 1
+                patch.undo()
+                await wait_for(lambda: ran, what="the job runs")

@@ -340,11 +340,16 @@ class AmqpChannel:
             raise precondition_failed(f"{SLOTS_QUEUE} needs the argument slots, an integer of 0 or more")
         if not (isinstance(order, list) and all(isinstance(each, str) for each in order)):
             raise precondition_failed(f"the argument order of {SLOTS_QUEUE} must be an array of queue names")
+        waiting = method.arguments.get("waiting", [])
+        if not (isinstance(waiting, list) and all(isinstance(each, int) for each in waiting)):
+            raise precondition_failed(f"the argument waiting of {SLOTS_QUEUE} must be an array of delivery tags")
         check_queue_order(order)
         shared = self.consumers.shared_prefetch
         shared.set_slots(int(slots), order, shared.revision + 1)
         if not method.no_wait:
-            self._client.send(self.number, methods.QueueDeclareOk(SLOTS_QUEUE, 0, 0))
+            held = filter(None, map(self.consumers.tags.unacked.get, set(waiting)))
+            paused = sum(self._client.machine().is_paused(owner.consumer.key, position) for owner, position in held)
+            self._client.send(self.number, methods.QueueDeclareOk(SLOTS_QUEUE, paused, 0))
 
     async def _ack_or_nack_after_publishes(self, verdict: Verdict, taken: list[tuple[int, Unsettled]]) -> None:
         await self._order.wait_for_publishes()

@@ -16,6 +16,7 @@ KEY_EXPIRY_CAPABILITY: Final = "sybline.key-expiry"  # The member reads the head
 # Of a passive queue.declare, whose count then includes delayed messages.
 COUNT_DELAYED_ARGUMENT: Final = "x-sybline-count-delayed"
 SLOTS_CAPABILITY: Final = "sybline.slots"  # The member knows the next name.
+# Its response counts the delivery tags in `waiting` whose queue or group is paused.
 SLOTS_QUEUE: Final = "amq.sybline.slots"  # Declaring it sets the `slots` of a channel, and the `order` of its queues.
 ORPHANS_CAPABILITY: Final = "sybline.orphans"  # The member knows the next name.
 # Declaring it asks for a job whose worker died at its last attempt. That comes as a basic.return from this exchange.

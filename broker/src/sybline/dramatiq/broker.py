@@ -3,12 +3,12 @@
 import logging
 import os
 import socket
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
+from time import sleep
 from typing import Any, Final
 
 from dramatiq import MessageProxy
@@ -17,40 +17,22 @@ from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
 from dramatiq.middleware import SkipMessage
 from dramatiq.results import Results
+from dramatiq.worker import QUEUE_PREFETCH
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import (
-    AMQPChannelError,
-    AMQPConnectionError,
-    AMQPError,
-    ChannelClosedByBroker,
-    NackError,
-    UnroutableError,
-)
+from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker
 
 from sybline.amqp_codec import extensions
-from sybline.amqp_codec.properties import (
-    DELAY_HEADER,
-    GROUP_HEADER,
-    UNIQUE_EXPIRES_HEADER,
-    UNIQUE_KEY_HEADER,
-    UNIQUE_UNTIL_HEADER,
-)
-from sybline.amqp_codec.sequences import SEQUENCE_HEADER
+from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, read_send_timeout
-from sybline.client.amqp_workers.producers import Producer, ProducerPool
+from sybline.client.amqp_workers.producers import ProducerPool
 from sybline.client.amqp_workers.resuming import Resumer, read_resume_options
-from sybline.dramatiq.connections import connect, replace_default_tls, watch_of
+from sybline.dramatiq.connections import WatchedConsumer, abandon, connect, set_default_tls, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
-from sybline.dramatiq.headers import (
-    build_headers,
-    continues_running_job,
-    delivered_headers,
-    is_worker_consumer,
-    remaining_age_ms,
-    running_message,
-)
+from sybline.dramatiq.headers import build_headers, delivered_headers, is_worker_consumer, remaining_age_ms
+from sybline.dramatiq.job_ends import JobEnd, job_end
 from sybline.dramatiq.middleware import JobMiddleware
-from sybline.dramatiq.orphans import watch_orphans
+from sybline.dramatiq.orphans import OrphanPolls
+from sybline.dramatiq.publishing import Publish, current_publish, is_reusable, publishing, wrap_channel
 from sybline.dramatiq.resumable_consumer import ResumableConsumer
 from sybline.dramatiq.resuming import PikaResumingConnection, open_lease_channel
 from sybline.jobs.endings import Ending
@@ -65,30 +47,8 @@ from sybline.jobs.support import (
     read_history_ms,
 )
 
-
-@dataclass
-class _Publish:
-    headers: dict[str, Any]
-    delay_ms: int | None
-    ttl_ms: int | None
-    key_expires_ms: int | None  # Replaces the TTL, so that a worker still stores a result.
-    producer: Producer | None  # Without confirms, nothing keeps its numbers in order.
-    number: str = ""  # Its sequence header, until the broker has answered that attempt.
-    may_have_copy: bool = False  # An attempt without a number got no answer.
-    is_duplicate: bool = False
-
-
-class _ExplainedNackError(NackError):  # type: ignore[misc]  # pika is not checked
-    """dramatiq's error shows this text, and pika's own would call the message unroutable."""
-
-    def __repr__(self) -> str:
-        return f"NackError: {self.messages[-1].method.reply_text}"
-
-    __str__ = __repr__
-
-
 _ADMIN_MIDDLEWARE: Final = ("django_dramatiq.middleware", "AdminMiddleware")
-_publish: ContextVar[_Publish | None] = ContextVar("publish", default=None)  # Of the message that this thread sends.
+_RESEND_PAUSE_S: Final = 1.0
 _member: ContextVar[Any] = ContextVar("member", default=None)  # The parameters with which this thread connects.
 log = logging.getLogger(__name__)
 
@@ -100,10 +60,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         confirm_delivery: Whether a send waits until its message is stored.
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
-        send_timeout: Seconds after which a send raises `ConnectionClosed`, also during an alarm. Default: no limit.
+        send_timeout: Seconds after which a send raises `ConnectionClosed`, also during an alarm. It does not apply to
+            retries, callbacks and the other messages that follow a job. Default: no limit.
         silence_timeout: Seconds after which a worker leaves a silent member. Default: 5.
         resume_grace: Seconds for which a member keeps a worker's messages after its connection was reset. The messages
-            of a killed worker return so much later. Default: 0.
+            of a killed worker return so much later. Default: 5.
         spread_unknown: Whether a flood of unknown jobs may return over 15 minutes instead of one.
         queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
             queues, and removes those that are no longer given.
@@ -128,12 +89,17 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self._resumers: dict[int, Resumer] = {}  # By process, because a fork must not take its parent's messages.
         self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
         super().__init__(confirm_delivery=confirm_delivery, **options)
-        if options.get("url") is not None:  # A context in `ssl_options` is the application's own choice.
-            for member in self._list_members():
-                replace_default_tls(member)
+        if (urls := options.get("url")) is not None:  # A context in `ssl_options` is the application's own choice.
+            urls = urls.split(";") if isinstance(urls, str) else urls
+            for member, url in zip(self._list_members(), urls, strict=True):
+                set_default_tls(member, url)
         self.send_exceptions, self.spread_unknown = send_exceptions, spread_unknown
         self._job_options: dict[str, JobOptions] = {}
         self.add_middleware(JobMiddleware())
+
+    @property
+    def consumer_class(self) -> Any:
+        return WatchedConsumer
 
     @property
     def _resumer(self) -> Resumer:
@@ -184,31 +150,31 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     @property
     def channel(self) -> Any:
-        channel = super().channel
-        if "sybline_is_wrapped" not in vars(channel):  # It marks our wrapper, since tracers set their own.
+        if (known := getattr(self.state, "channel", None)) is not None and not is_reusable(known):
+            self._forget_connection()
+        if (channel := super().channel) is not known:
             try:
                 check_amqp_server(channel.connection._impl.server_properties)
             except UnsupportedBrokerError:
                 del self.connection  # A new one may reach a member that has been upgraded.
                 raise
-            channel.sybline_is_wrapped = True
-            # dramatiq has no hook for headers.
-            channel.basic_publish = partial(_publish_with_headers, channel, channel.basic_publish)
+            wrap_channel(channel)
         return channel
 
     @channel.deleter
     def channel(self) -> None:
         RabbitmqBroker.channel.fdel(self)
 
+    def _forget_connection(self) -> Any:
+        """Have this thread's next call open another connection, and return the present one."""
+        state = vars(self.state)
+        self.channels.discard(state.pop("channel", None))
+        self.connections.discard(connection := state.pop("connection", None))
+        return connection
+
     def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
-        try:
+        with nullcontext() if (end := job_end.get()) is None else end.sending(message):
             return self._enqueue(message, delay)
-        except BaseException as error:  # A time limit interrupts a send too, and is no `Exception`.
-            if continues_running_job(message):  # dramatiq would only log the error, and ack the running message.
-                running = running_message.get()
-                running.fail()
-                running.stuff_exception(running._exception or error)
-            raise
 
     def _enqueue(self, message: Any, delay: int | None) -> Any:
         headers = build_headers(message, own := self._job_options.get(message.actor_name), delay)
@@ -225,29 +191,42 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             del message.options["traceback"]
         key_ms = remaining_age_ms(self, message) if ttl_ms and self._stores_result(message) else None
         delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
-        publish = _Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
+        publish = Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
         try:
-            with _publishing(publish), Send(self._send_timeout_s, continues_job=continues_running_job(message)):
-                return super().enqueue(message)  # With the delay, it would use its delay queue.
+            with publishing(publish), Send(self._send_timeout_s, continues_job=job_end.get() is not None) as send:
+                return self._send(message, send)
         except SendTimeoutError as error:
             raise ConnectionClosed(error) from None
         finally:
             self._producers.release(producer)
 
+    def _send(self, message: Any, send: Send) -> Any:
+        while True:
+            try:
+                return super().enqueue(message)  # With the delay, it would use its delay queue.
+            except ConnectionClosed as error:  # dramatiq gives up after six lost connections.
+                if not (send.continues_job and isinstance(error.message, AMQPConnectionError)):
+                    raise
+            except BaseException:  # An interrupt can leave a response on its way, or half a frame.
+                if (connection := self._forget_connection()) is not None:
+                    with suppress(Exception):  # pika can be in any state, and the interrupt is the error to raise.
+                        abandon(connection)
+                raise
+            sleep(_RESEND_PAUSE_S)
+
     def _stores_result(self, message: Any) -> bool:
         return any(isinstance(each, Results) and each._lookup_options(self, message)[0] for each in self.middleware)
 
     def emit_before(self, signal: str, *args: Any, **kwargs: Any) -> None:
-        if signal == "enqueue" and (publish := _publish.get()) is not None:
+        if signal == "enqueue" and (publish := current_publish.get()) is not None:
             args = args[0], publish.delay_ms
+        elif signal == "process_message":
+            job_end.set(None)  # A hook may have kept the last job from its ack.
         elif signal == "nack":
             self._free_key_before_result(args[0])
         elif signal == "worker_boot":
-            if not self.confirm_delivery:
-                log.warning("confirm_delivery is off, so a job can be lost without an error")
-            for name in sorted(self._limits.by_queue.keys() - self.get_declared_queues()):
-                log.warning("SyblineBroker has limits for the queue %s, but no actor uses it", name)
-        with _publishing(None):  # A hook may publish on the same channel, and must not take the job's number.
+            self._prepare_worker(args[0])
+        with publishing(None):  # A hook may publish on the same channel, and must not take the job's number.
             try:
                 super().emit_before(signal, *args, **kwargs)
             except SkipMessage:  # It is too old, or a middleware has aborted it.
@@ -255,19 +234,34 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
                     args[0].sybline_ending = Ending.UNSTARTED
                 raise
 
+    def _prepare_worker(self, worker: Any) -> None:
+        # dramatiq's default is two for each thread. The waiting one would start despite a pause, or beyond a rate.
+        if not QUEUE_PREFETCH and worker.queue_prefetch == 2 * worker.worker_threads:
+            worker.queue_prefetch = worker.worker_threads
+        if not self.confirm_delivery:
+            log.warning("confirm_delivery is off, so a job can be lost without an error")
+        for name in sorted(self._limits.by_queue.keys() - self.get_declared_queues()):
+            log.warning("SyblineBroker has limits for the queue %s, but no actor uses it", name)
+
     def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
-        if signal == "enqueue" and (publish := _publish.get()) is not None:
-            with _publishing(None):
+        if signal == "enqueue" and (publish := current_publish.get()) is not None:
+            with publishing(None):
                 super().emit_after(signal, args[0], publish.delay_ms)
             if publish.is_duplicate:
                 self._record_as_skipped(args[0])
             return
         if signal == "worker_shutdown" and (resumer := self._resumers.pop(os.getpid(), None)) is not None:
             resumer.close()
-        if signal in ("process_message", "skip_message") and kwargs.get("exception") is None:
-            self._free_key_before_result(args[0])
-        with _publishing(None):
-            super().emit_after(signal, *args, **kwargs)
+        if signal in ("process_message", "skip_message"):
+            job_end.set(end := JobEnd(self, args[0], has_raised=kwargs.get("exception") is not None))
+            if kwargs.get("exception") is None:
+                self._free_key_before_result(args[0])
+            end.run_hooks(signal, **kwargs)
+        elif signal in ("ack", "nack") and (begun := job_end.get()) is not None and begun.message is args[0]:
+            begun.finish(signal)
+        else:
+            with publishing(None):
+                super().emit_after(signal, *args, **kwargs)
 
     def _record_as_skipped(self, message: Any) -> None:
         """Report a duplicate to django-dramatiq. To other middleware, this hook ends the running job."""
@@ -303,8 +297,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 5000) -> Any:
         self._name_connections()
+        # A program that only moves messages is no deployment, and a delay queue has only those of earlier senders.
+        if is_job_worker := is_worker_consumer.get() and queue_name == q_name(queue_name):
+            self.queues_pending.add(queue_name)  # Somebody may have deleted it, or its dead-letter queue.
         self.declare_queue(queue_name, ensure=True)
-        if queue_name == q_name(queue_name):  # A delay queue holds only the messages of earlier senders.
+        if is_job_worker:
             self._set_job_defaults(queue_name)
         resumer = self._resumer
         with resumer.connecting():
@@ -312,8 +309,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         watch = watch_of(consumer.connection)
         if resumer.options.silence_s:
             watch.set_worker_limit(resumer.options.silence_s)
-        if queue_name == q_name(queue_name):
-            watch_orphans(consumer, resumer.leases)
+        if is_job_worker:
+            OrphanPolls(consumer, resumer.leases).start()
         resumer.on_reconnect(is_resumable=is_worker_consumer.get())
         if not is_worker_consumer.get():
             return ActorConsumer(consumer)
@@ -331,71 +328,17 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             each.client_properties = {"connection_name": name, **(each.client_properties or {})}
 
     def _set_job_defaults(self, queue: str) -> None:
-        # A program that only moves messages is no deployment.
-        request = self._limits.request_for(queue) if is_worker_consumer.get() else None
+        """Raise ConnectionClosed unless the queue keeps failed jobs. dramatiq logs that, and tries again."""
+        request = self._limits.request_for(queue)
         try:
             self.channel.queue_declare(queue, passive=True, arguments=job_defaults_arguments(self._history_ms, request))
         except ChannelClosedByBroker as error:
-            if request is not None and request.limits:  # dramatiq logs this, and tries again after a few seconds.
+            if request.limits:
                 raise ConnectionClosed(explain_missing_limits(queue, error)) from None
             vhost = self.connection._impl.params.virtual_host
-            log.warning("%s", explain_missing_defaults(queue, vhost, error, self._history_ms))
+            raise ConnectionClosed(explain_missing_defaults(queue, vhost, error, self._history_ms)) from None
         except AMQPConnectionError as error:
             raise ConnectionClosed(error) from None
         finally:
             del self.connection  # Nothing in this thread would send its heartbeats.
-        if request is not None:
-            self._limits.note_deployed(queue)
-
-
-@contextmanager
-def _publishing(publish: _Publish | None) -> Iterator[None]:
-    token = _publish.set(publish)
-    try:
-        yield
-    finally:
-        _publish.reset(token)
-
-
-def _publish_with_headers(
-    channel: Any,
-    basic_publish: Callable[..., None],
-    exchange: str,
-    routing_key: str,
-    body: Any,
-    properties: Any = None,
-    mandatory: bool = False,
-) -> None:
-    """Replace pika's method. A tracer may call this with positional arguments, and with headers of its own."""
-    call = {"exchange": exchange, "routing_key": routing_key, "body": body, "properties": properties}
-    if (publish := _publish.get()) is None:
-        basic_publish(**call, mandatory=mandatory)
-        return
-    watch = watch_of(channel.connection)
-    _add_headers(publish, properties)
-    try:
-        basic_publish(**call, mandatory=mandatory)
-        publish.number = ""
-    except AMQPConnectionError:
-        publish.may_have_copy |= not publish.number
-        raise
-    except AMQPChannelError as error:
-        publish.number = ""  # A retry with the same number would only get this answer again.
-        if isinstance(error, NackError) and error.messages:
-            raise _ExplainedNackError(error.messages) from None
-        if not isinstance(error, UnroutableError) or error.messages[0].method.reply_text != extensions.DUPLICATE_TEXT:
-            raise
-        publish.is_duplicate = not publish.may_have_copy
-    finally:
-        watch.on_response()
-
-
-def _add_headers(publish: _Publish, properties: Any) -> None:
-    headers = {**(properties.headers or {}), **publish.headers}
-    if publish.key_expires_ms is not None:
-        headers[UNIQUE_EXPIRES_HEADER] = publish.key_expires_ms
-    elif publish.ttl_ms is not None:
-        properties.expiration = str(publish.ttl_ms)
-    if publish.producer is not None:
-        headers[SEQUENCE_HEADER] = publish.number = publish.number or publish.producer.next_number()
-    properties.headers = headers or properties.headers
+        self._limits.note_deployed(queue)

@@ -1,5 +1,6 @@
 """Lets the connections of `SyblineBroker` leave a silent member (ADR-0065)."""
 
+import re
 import ssl
 import time
 from collections.abc import Callable, Sequence
@@ -7,7 +8,9 @@ from contextlib import suppress
 from copy import copy
 from functools import partial
 from typing import Any, Final
+from urllib.parse import unquote, urlsplit
 
+from dramatiq.brokers.rabbitmq import _RabbitmqConsumer
 from dramatiq.errors import ConnectionClosed
 from pika import SSLOptions
 from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
@@ -17,11 +20,13 @@ from pika.frame import Heartbeat
 from sybline.client.amqp_workers import failover as job_failover
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, SilenceWatch, current_send
 from sybline.client.amqp_workers.resuming import new_client_properties
+from sybline.client.connections.environment import add_trusted_ca
 from sybline.client.forks import release_descriptor
 from sybline.tls.outgoing import outgoing_context
 
-CONNECT_S: Final = 4.0  # As in Celery. It replaces pika's default `stack_timeout` until two connects have timed out.
+_CA_OPTION: Final = re.compile(r"""["']ca_?(certs|file|path|data)["']""")  # Among the `ssl_options` of a URL.
 _LAST_CONNECT_S: Final = 9.0  # A member ends a login after ten seconds, and dramatiq would retry that six times.
+_TURNS_TO_CLOSE: Final = 10
 _ERRORS: Final = (AMQPConnectionError, ConnectionClosed, OSError)
 
 
@@ -29,10 +34,13 @@ def _address(parameters: Any) -> str:
     return f"{parameters.host}:{parameters.port}"
 
 
-def replace_default_tls(parameters: Any) -> None:
-    """Replace Python's strict context, which pika takes for an amqps:// URL without `ssl_options`."""
-    if parameters.ssl_options and parameters.ssl_options.context.verify_flags & ssl.VERIFY_X509_STRICT:
+def set_default_tls(parameters: Any, url: str) -> None:
+    """Have the parameters of an amqps:// URL that names no CA trust those of the system and of $SYB_CA."""
+    if parameters.ssl_options is None or _CA_OPTION.search(unquote(urlsplit(url).query)):
+        return
+    if parameters.ssl_options.context.verify_flags & ssl.VERIFY_X509_STRICT:  # The URL has no `ssl_options`.
         parameters.ssl_options = SSLOptions(outgoing_context())
+    add_trusted_ca(parameters.ssl_options.context)
 
 
 def connect[T](members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
@@ -41,8 +49,9 @@ def connect[T](members: Sequence[Any], open_with: Callable[[Any], T]) -> T:
 
     def attempt(at: int, limit_s: float) -> T:
         chosen = copy(members[at])
-        if chosen.stack_timeout == chosen.DEFAULT_STACK_TIMEOUT:
-            chosen.stack_timeout = CONNECT_S if send.connect_timeouts < job_failover.SPARE_CONNECTS else _LAST_CONNECT_S
+        if chosen.stack_timeout in (None, chosen.DEFAULT_STACK_TIMEOUT):
+            is_last = send.connect_timeouts >= job_failover.SPARE_CONNECTS
+            chosen.stack_timeout = _LAST_CONNECT_S if is_last else job_failover.CONNECT_S
         chosen.stack_timeout, chosen.connection_attempts = job_failover.shortest(chosen.stack_timeout, limit_s), 1
         chosen.client_properties = {**(chosen.client_properties or {}), **new_client_properties()}
         try:
@@ -127,10 +136,19 @@ def watch_of(connection: Any) -> ConnectionWatch:
     return watch
 
 
+class WatchedConsumer(_RabbitmqConsumer):  # type: ignore[misc]  # dramatiq is not checked
+    """Starts the watch right after the login, because dramatiq's constructor goes on to wait for a channel."""
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name == "connection":
+            watch_of(value)
+        super().__setattr__(name, value)
+
+
 def abandon(connection: Any) -> None:
-    """Free a blocking connection without a close, for which its member would requeue the unacked messages."""
+    """Free a blocking connection without a close, which would wait, and have the member requeue its messages."""
     if connection.is_open:
-        watch_of(connection).terminate("the worker has given it up")
+        watch_of(connection).terminate("this process has given it up")
         with suppress(AMQPConnectionError):
-            while connection.is_open:
+            for _ in range(_TURNS_TO_CLOSE):  # It raises once it is closed, unless an interrupt has left it broken.
                 connection.process_data_events(0)

@@ -14,6 +14,7 @@ from pika.exceptions import AMQPChannelError, AMQPConnectionError
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.client.amqp_workers.leases import Verdict, send_verdict
 from sybline.dramatiq.headers import is_worker_consumer, remaining_age_ms
+from sybline.dramatiq.job_ends import job_end
 from sybline.jobs import unknown_jobs
 from sybline.jobs.endings import Ending, with_ending
 from sybline.jobs.frameworks import DRAMATIQ, field_of
@@ -90,12 +91,18 @@ class ActorConsumer(Consumer):  # type: ignore[misc]  # dramatiq is not checked
         self._copy_channel.basic_publish("", self.queue_name, body, properties, mandatory=True)
 
     def ack(self, message: Any) -> None:
-        self._settle(message, "ack", _with_own_ending("", message))
+        if (end := job_end.get()) is not None and end.message is message:
+            end.send_verdict = lambda: self.nack(message) if message.failed else self.ack(message)
+        else:
+            self._settle(message, "ack", _with_own_ending("", message))
 
     def nack(self, message: Any) -> None:
-        has_text = self.broker.send_exceptions and message._exception is not None
-        text = describe_error(message._exception) if has_text else ""
-        self._settle(message, "reject", _with_own_ending(text, message))
+        if (end := job_end.get()) is not None and end.message is message:
+            end.send_verdict = partial(self.nack, message)
+        else:
+            has_text = self.broker.send_exceptions and message._exception is not None
+            text = describe_error(message._exception) if has_text else ""
+            self._settle(message, "reject", _with_own_ending(text, message))
 
     def requeue(self, messages: Any) -> None:
         """Give up the messages that have not started. The end of their connection requeues them."""

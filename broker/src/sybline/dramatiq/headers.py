@@ -30,7 +30,7 @@ def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) ->
         raise TypeError(f"{message.actor_name}: {misplaced[0]} is an option of the actor, not of one message")
     running = running_message.get()
     is_retry = running is not None and running.message_id == message.message_id
-    is_part_of_job = any(map(message.options.get, _PART_OF_JOB)) or continues_running_job(message)
+    is_part_of_job = any(map(message.options.get, _PART_OF_JOB)) or _continues_running_job(message)
     headers: dict[str, Any] = {}
     # An old worker retries a message whose arguments only a newer one accepts.
     with suppress(*([TypeError] if is_retry else [])):
@@ -66,7 +66,7 @@ def delivered_headers(message: Any) -> dict[str, Any]:
     return getattr(message, "sybline_headers", {})
 
 
-def continues_running_job(message: Any) -> bool:
+def _continues_running_job(message: Any) -> bool:
     """Return whether a message is the running one's retry, the next of its pipeline, or the callback of its group."""
     if (running := running_message.get()) is None:
         return False

@@ -39,8 +39,3 @@ class JobMiddleware(Middleware):  # type: ignore[misc]  # dramatiq is not checke
 
     def before_process_message(self, broker: Any, message: Any) -> None:
         running_message.set(message)
-
-    def before_ack(self, broker: Any, message: Any) -> None:
-        running_message.set(None)
-
-    before_nack = before_ack

@@ -1,17 +1,20 @@
 """Has a worker store the failure of the messages whose own worker died at their last attempt (ADR-0070)."""
 
 import logging
+import threading
+from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from dramatiq import Message, MessageProxy
 from dramatiq.results import ResultFailure, ResultMissing, Results
+from pika.exceptions import AMQPError
 
 from sybline.amqp_codec.extensions import ORPHANS_QUEUE, orphan_arguments
 from sybline.client.amqp_workers.leases import WorkerLeases
-from sybline.dramatiq.headers import is_worker_consumer
 from sybline.jobs import orphans
 
+_STORE_S: Final = 20.0  # A claim expires after 30 s, and an orphan has only five of them.
 log = logging.getLogger(__name__)
 
 
@@ -19,28 +22,50 @@ class WorkerLostError(Exception):
     """The stored exception of such a message."""
 
 
-def watch_orphans(consumer: Any, leases: WorkerLeases) -> None:
-    """Poll on the channel of dramatiq's consumer, for as long as that is open."""
-    channel, connection, broker = consumer.channel, consumer.connection, consumer.broker
-    stores = [each for each in broker.middleware if isinstance(each, Results)]
-    if not (stores and is_worker_consumer.get()):
-        return
-    declare = partial(channel._impl.queue_declare, ORPHANS_QUEUE, passive=True)  # This one waits for no response.
+class OrphanPolls:
+    """Polls on the channel of dramatiq's consumer, for as long as that is open. A further thread calls the backend."""
 
-    def poll() -> None:
-        if channel.is_open:
-            declare()
-            connection.call_later(orphans.POLL_S, poll)
+    def __init__(self, consumer: Any, leases: WorkerLeases) -> None:
+        self._channel, self._connection, self._broker = consumer.channel, consumer.connection, consumer.broker
+        self._leases = leases
+        self._stores = [each for each in self._broker.middleware if isinstance(each, Results)]
+        self._calls = 0  # Those that wait for the backend. While it hangs, this worker claims no further orphan.
 
-    def on_return(_channel: Any, method: Any, properties: Any, body: bytes) -> None:
+    def start(self) -> None:
+        if self._stores:
+            self._channel.add_on_return_callback(self._on_return)
+            self._connection.call_later(orphans.POLL_S, self._poll)
+
+    def _declare(self, arguments: dict[str, object] | None = None) -> None:
+        if self._channel.is_open:  # The inner channel waits for no response.
+            self._channel._impl.queue_declare(ORPHANS_QUEUE, passive=True, arguments=arguments)
+
+    def _poll(self) -> None:
+        if not self._calls:
+            self._declare()
+        self._connection.call_later(orphans.POLL_S, self._poll)
+
+    def _on_return(self, _channel: Any, method: Any, properties: Any, body: bytes) -> None:
         if method.exchange != ORPHANS_QUEUE:
             return
-        is_stored = leases.end_orphan(properties.headers, partial(_store_failure, broker, stores, body))
-        if channel.is_open:
-            declare(arguments=orphan_arguments(method.routing_key, method.reply_text, is_stored=is_stored))
 
-    channel.add_on_return_callback(on_return)
-    connection.call_later(orphans.POLL_S, poll)
+        def end_claim(is_stored: bool) -> None:
+            self._declare(orphan_arguments(method.routing_key, method.reply_text, is_stored=is_stored))
+
+        def on_done(is_stored: bool) -> None:
+            self._calls -= 1
+            self._connection.remove_timeout(deadline)
+            end_claim(is_stored)
+
+        def store() -> None:
+            call = partial(_store_failure, self._broker, self._stores, body)
+            is_stored = self._leases.end_orphan(properties.headers, call)
+            with suppress(AMQPError):  # The claim of a lost connection expires.
+                self._connection.add_callback_threadsafe(partial(on_done, is_stored))
+
+        self._calls += 1
+        deadline = self._connection.call_later(_STORE_S, partial(end_claim, False))
+        threading.Thread(target=store, name="sybline orphan", daemon=True).start()
 
 
 def _store_failure(broker: Any, stores: list[Any], body: bytes) -> bool:
@@ -54,7 +79,7 @@ def _store_failure(broker: Any, stores: list[Any], body: bytes) -> bool:
                 each.backend.get_result(message)  # The worker may have died between its result and its ack.
             except ResultMissing, ResultFailure:
                 each.after_nack(broker, message)
-    except Exception:  # An error of the backend must not stop the consumer. The orphan is offered again.
+    except Exception:  # Each backend has errors of its own. The orphan is offered again.
         log.exception("The failure of a message whose worker has died could not be stored")
         return False
     return True

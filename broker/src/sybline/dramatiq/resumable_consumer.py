@@ -1,9 +1,10 @@
 """The consumer of a dramatiq worker whose messages outlast its connection (ADR-0071)."""
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import batched
 from typing import Any, Final
 
 from dramatiq.common import iter_queue
@@ -19,6 +20,8 @@ from sybline.dramatiq.connections import abandon, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.jobs.frameworks import DRAMATIQ, field_of
 
+_PAUSE_POLL_S: Final = 0.25
+_TAGS_MAX: Final = 1_000  # They must fit into a frame.
 _sorting_work: Final = threading.Lock()  # The consumers of a worker share its queue, and pause together.
 
 
@@ -33,6 +36,8 @@ class ResumableConsumer(ActorConsumer):
         watch_of(inner.connection).set_worker_limit(resumer.silence_s)
         with self._watching():
             self.channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=resumer.arguments)
+        if isinstance(thread := threading.current_thread(), ConsumerThread):
+            self._release_paused(thread.work_queue)
 
     def _list_leases(self) -> list[Lease]:
         """Return those of this queue's lost connections. Another worker of the process keeps its own."""
@@ -84,7 +89,13 @@ class ResumableConsumer(ActorConsumer):
             self.channel.queue_declare(extensions.SLOTS_QUEUE, passive=True, arguments={"slots": slots})
 
     def _receive(self) -> Any:
-        if (message := super()._receive()) is None:
+        try:
+            message = super()._receive()
+        except StopIteration:  # The member has cancelled the consumer, because its queue was deleted.
+            for lease in self._leases.list_open():
+                lease.is_deleted |= lease.is_on(self._leased)
+            raise
+        if message is None:
             return None
         if (receipt := (self._delivery[1].headers or {}).pop(extensions.RECEIPT_HEADER, None)) is None:
             return message
@@ -103,7 +114,7 @@ class ResumableConsumer(ActorConsumer):
     def close(self) -> None:
         """Close the connection only once it has nothing left that another one must resume."""
         if isinstance(thread := threading.current_thread(), ConsumerThread) and thread.paused:
-            self._release_waiting(thread.work_queue)
+            self._release_waiting(thread.work_queue, self._is_of_queue)
         if not self._leased.is_lost and self.connection.is_open and not self._has_running():
             with self._watching(), Send():
                 self.connection.process_data_events(0)  # This sends the last acks.
@@ -117,16 +128,41 @@ class ResumableConsumer(ActorConsumer):
         else:
             self._lose()
 
-    def _release_waiting(self, work_queue: Any) -> None:
-        """Leave the jobs that wait for a thread of a paused worker to other workers."""
+    def _release_paused(self, work_queue: Any) -> None:
+        """Requeue the jobs that wait for a thread, once one of them is paused. Other queues may have all threads."""
+        if self._leased.is_lost or not self.channel.is_open:
+            return
+        declare = partial(self.channel.queue_declare, passive=True)
+        if tags := [each.message._tag for each in list(work_queue.queue) if self._is_of_channel(each.message)]:
+            reply = declare(extensions.SLOTS_QUEUE, arguments={"slots": self._slots, "waiting": tags[:_TAGS_MAX]})
+            if reply.method.message_count:
+                tags = [each._tag for each in self._release_waiting(work_queue, self._is_of_channel)]
+                self.known_tags.difference_update(tags)
+                for batch in batched(tags, _TAGS_MAX, strict=False):
+                    declare(extensions.RESUME_QUEUE, arguments={"release": list(batch)})
+        self.connection.call_later(_PAUSE_POLL_S, partial(self._release_paused, work_queue))
+
+    def _is_of_channel(self, message: Any) -> bool:
+        """Return whether a message has one delivery, which is on this channel."""
+        lease = getattr(message, "sybline_lease", None)
+        return lease is not None and message.sybline_channel is self.channel and len(lease.carriers) == 1
+
+    def _is_of_queue(self, message: Any) -> bool:
+        lease = getattr(message, "sybline_lease", None)
+        return bool(lease and (job := lease.job) and job.queue == self.queue_name)
+
+    def _release_waiting(self, work_queue: Any, is_chosen: Callable[[Any], bool]) -> list[Any]:
+        """Leave some of the jobs that wait for a thread to other workers, and return their messages."""
+        released = []
         with _sorting_work:
             for item in list(iter_queue(work_queue)):
-                lease = getattr(item.message, "sybline_lease", None)
-                if lease is not None and (job := lease.job) and job.queue == self.queue_name:
-                    self._leases.settle(lease, "release")
+                if is_chosen(item.message):
+                    self._leases.settle(item.message.sybline_lease, "release")
+                    released.append(item.message)
                 else:
                     work_queue.put(item)
                 work_queue.task_done()
+        return released
 
     def _has_running(self) -> bool:
         return any(

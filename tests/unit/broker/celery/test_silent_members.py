@@ -20,7 +20,7 @@ from sybline.celery import batch
 from sybline.celery.application.senders import commands  # noqa: F401 - a first import under short limits would keep them
 from sybline.celery.application.workers.resuming import ResumingConsumer
 from sybline.client.amqp_workers import failover as job_failover
-from sybline.dramatiq import SyblineBroker, connections
+from sybline.dramatiq import SyblineBroker
 from sybline.replication.pressure import Resource, ResourceAlarm
 from tests.support.celery_apps import new_app, url_of
 from tests.support.senders import KINDS, QUEUE, Scene, run_sender
@@ -35,7 +35,7 @@ def _short_limits(monkeypatch) -> None:
     for name in ("SENDER_SILENCE_S", "WORKER_SILENCE_S", "RESPONSE_S"):
         monkeypatch.setattr(job_failover, name, SILENCE_S)
     monkeypatch.setattr(job_failover, "WORKER_TICK_S", job_failover.SENDER_TICK_S)
-    monkeypatch.setattr(connections, "CONNECT_S", SILENCE_S)
+    monkeypatch.setattr(job_failover, "CONNECT_S", SILENCE_S)
     monkeypatch.setattr("sybline.client.connections.http2.PING_S", 10 * HANG_S)
 
 

@@ -83,11 +83,9 @@ def dev(server: TlsServer) -> None:
 
 
 def celery(server: TlsServer) -> None:
-    tls = {"ca_certs": server.files.trusted, "cert_reqs": ssl.CERT_REQUIRED, "server_hostname": "127.0.0.1"}
     app = new_app(f"amqps://127.0.0.1:{server.port}")
-    app.conf.broker_use_ssl = tls
-    with suppress(OSError), app.connection() as connection:
-        connection.transport.establish_connection()
+    with patch.dict("os.environ", SYB_CA=server.files.trusted.read_text()), suppress(OSError):
+        app.connection()._establish_connection()
 
 
 def dramatiq(server: TlsServer) -> None:
@@ -95,6 +93,17 @@ def dramatiq(server: TlsServer) -> None:
         broker = SyblineBroker(url=f"amqps://127.0.0.1:{server.port}")
     with closing(broker), suppress(OSError, AMQPError):
         broker.connection  # noqa: B018 - the property connects
+
+
+def dramatiq_with_variable(server: TlsServer, query: str = "") -> None:
+    with patch.dict("os.environ", SYB_CA=server.files.trusted.read_text()):
+        broker = SyblineBroker(url=[f"amqps://127.0.0.1:{server.port}{query}"])
+    with closing(broker), suppress(OSError, AMQPError):
+        broker.connection  # noqa: B018 - the property connects
+
+
+def dramatiq_with_options(server: TlsServer) -> None:
+    dramatiq_with_variable(server, "?ssl_options={'ciphers':'DEFAULT'}")
 
 
 def in_thread(connect: Callable[[TlsServer], None]) -> object:
@@ -109,6 +118,7 @@ def in_thread(connect: Callable[[TlsServer], None]) -> object:
         redis,
         python_client,
         *map(in_thread, (management_api, move, s3, s3_proxy, dev, celery, dramatiq)),
+        *map(in_thread, (dramatiq_with_variable, dramatiq_with_options)),
     ],
 )
 async def test_client_accepts_a_lax_ca_but_no_invalid_certificate(
