@@ -78,6 +78,7 @@ SUBSCRIPTION_BYTES_MAX: Final = 64  # The longest name of a subscription.
 SUBSCRIPTION_MS: Final = 15_000  # The subscriptions of a member end this long after its last renewal (T-9).
 EXCHANGE_KEPT_MS: Final = 2 * SUBSCRIPTION_MS  # See `KeepExchange`. An election delays the end of subscriptions.
 SUBSCRIPTION_LINGER_MS: Final = 10_000  # A named subscription waits this long for its client to reconnect (T-9).
+REPLY_QUEUE_KEPT_MS: Final = 60_000  # A reply queue waits this long for its caller to reconnect (F-10).
 UNCLAIMED_QUEUE_MS: Final = 60_000  # An exclusive queue is deleted unless a consumer subscribes in this time (F-11).
 REPLY_QUEUE_PREFIX: Final = "sybline.reply."  # Exclusive queues with this prefix need no permission by name (F-12).
 SERVER_NAMED_PREFIX: Final = "amq.gen-"  # The same holds for the queues that a member names for an AMQP client.
@@ -105,10 +106,8 @@ COUNTED_VALUE_BYTES_MAX: Final = 1 * KIB  # The longest value that is counted, a
 NACK_ERROR_BYTES_MAX: Final = 512  # The error text of a nack or reject is cut to this size.
 ALL_ERRORS_BYTES_MAX: Final = 16 * MIB  # The memory for the error texts of all queues (N-10).
 QUEUE_ORDER_MAX: Final = 100  # The queues that a worker may put in order.
-JOB_ATTEMPTS: Final = 5  # These four are the job defaults. They are rules of the state machine.
+JOB_ATTEMPTS: Final = 5  # These two are the job defaults. They are rules of the state machine.
 JOB_GROUP_UNACKED: Final = 10_000
-JOB_DEAD_LETTERS: Final = 100_000
-JOB_DEAD_LETTER_BYTES: Final = 256 * MIB
 QUEUE_ERRORS_BYTES_MAX: Final = 16 * MIB  # At state version 7, each queue has this limit instead.
 
 # --- Names (Z-2, wire §8) ---

@@ -64,7 +64,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The last backup of {{ $labels.namespace }}/{{ $labels.cluster }} failed: see its condition BackedUp"
+          summary: "Backups of {{ $labels.namespace }}/{{ $labels.cluster }} fail or have stopped: see its condition BackedUp"
           runbook_url: docs/operations/backup.md#monitoring
       - alert: SyblineBackupVerificationFails
         expr: sybline_operator_backup_verification_failing == 1
@@ -291,12 +291,21 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
           runbook_url: docs/on-call.md#messages-were-deleted
-      - alert: SyblineDeadLettersAlmostFull
-        expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow="drop_oldest", queue=~".+-dlq"}) >= 0.8
+      # The bytes of a queue leave out the headers, which take about 1 KiB for each Celery task.
+      - alert: SyblineDeadLettersPileUp
+        expr: >-
+          sum by (namespace, sybline_io_cluster) (
+            max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_bytes{queue=~".+(-dlq|[.]XQ)"})
+            + 1024 * max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="ready"})
+          ) > 0.1 * min by (namespace, sybline_io_cluster) (sybline_disk_free_bytes)
+          or sum by (namespace, sybline_io_cluster) (
+            max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="ready", queue=~".+(-dlq|[.]XQ)"})
+          ) > 100000
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The dead-letter queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of a limit or above, and deletes its oldest messages when it is full"
-          runbook_url: docs/jobs.md#job-defaults
+          summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} keeps more than 100,000 failed jobs, or they take a tenth as much as its free disk space: retry or delete them"
+          runbook_url: docs/jobs.md#failed-jobs
       - alert: SyblineDeadLettersWait
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="parked"}) > 0
         for: 5m

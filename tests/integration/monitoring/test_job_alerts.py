@@ -182,6 +182,34 @@ def test_alerts_wait_out_what_is_normal(tmp_path):
     subprocess.run([program, "test", "rules", tmp_path / "hours.yaml"], check=True)
 
 
+def test_failed_jobs_raise_an_alert_while_most_of_the_disk_is_still_free(tmp_path):
+    program = shutil.which("promtool") or needs.missing("no promtool in PATH")
+    firing = 'count(ALERTS{alertstate="firing",alertname="SyblineDeadLettersPileUp"})'
+
+    def series(free_gib, queues):
+        for pod in "abc":  # Every member reports every queue.
+            yield f'sybline_disk_free_bytes{{pod="{pod}"}}', free_gib << 30
+            for name, (messages, size_mib) in queues.items():
+                yield f'sybline_queue_bytes{{pod="{pod}",queue="{name}"}}', size_mib << 20
+                yield f'sybline_queue_messages{{pod="{pod}",queue="{name}",state="ready"}}', messages
+
+    tests = [
+        {
+            "interval": "1m",
+            "input_series": [{"series": name, "values": f"{value}x10"} for name, value in series(free_gib, queues)],
+            "promql_expr_test": [{"expr": firing, "eval_time": "10m", "exp_samples": [{"value": 1}] * fires}],
+        }
+        for free_gib, queues, fires in (
+            (10, {"a-dlq": (50_000, 600), "backlog": (900_000, 5_000)}, False),
+            (10, {"a-dlq": (100, 600), "b.XQ": (100, 600)}, True),
+            (1, {"a-dlq": (90_000, 20)}, True),
+            (500, {"a-dlq": (60_000, 1), "b.XQ": (60_000, 1)}, True),
+        )
+    ]
+    (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))
+    subprocess.run([program, "test", "rules", tmp_path / "test.json"], check=True, timeout=60)
+
+
 def test_alerts_are_silent_without_an_operator_and_report_one_that_has_gone(tmp_path):
     program = shutil.which("promtool") or needs.missing("no promtool in PATH")
     firing = 'count by (alertname) (ALERTS{alertstate="firing"})'

@@ -47,6 +47,7 @@ class Message:
     leases: int = 0
     holder: bytes = b""  # It stays set after the lease has expired (L-6).
     avoids_until_ms: int = 0  # If it is set, the holder has nacked the message (N-6).
+    late_holder: bytes = b""  # For a dead letter, the consumer whose ack still deletes it (L-6).
     has_slot: bool = False
     takes_key: bool = False
     targets_until: str = ""  # For a held message, a `unique_until` if all its targets had one.

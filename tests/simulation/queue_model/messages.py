@@ -458,4 +458,5 @@ def _letter(queue: Queue, message: Message, reason: str) -> Message:
     count = 1 + sum(death[2] for death in message.deaths if death[:2] == (queue.name, reason))
     deaths = ((queue.name, reason, count), *(each for each in message.deaths if each[:2] != (queue.name, reason)))
     is_unchecked = message.is_unchecked and reason == "expired" and not queue.has_job_defaults
-    return replace(moved_copy(message), deaths=deaths, is_unchecked=is_unchecked)
+    holder = b"" if message.avoids_until_ms else message.holder
+    return replace(moved_copy(message), deaths=deaths, is_unchecked=is_unchecked, late_holder=holder)

@@ -13,6 +13,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import commands as c
+from sybline.state_machine.accounts.lineage import is_older_id_of_same_consumer
 from sybline.state_machine.commands.messages import NO_DELIVERY_OPTIONS, uniform_size_runs
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, FIXED_FIELDS, QueueFeatures
 from sybline.state_machine.metadata.header_values import digest_of_key, read_values
@@ -341,9 +342,44 @@ class Model(Messages):
                 self.dead_letter(queue, message, "discarded")
             else:
                 self._nack(queue, message, command)
+        if isinstance(command, c.Ack) and not self.is_first_version:
+            self._ack_dead_letters(queue, command, results)
         if named:
             self.room_made(queue)
         return results
+
+    def _ack_dead_letters(self, queue: Queue, command: c.Ack, results: Settled) -> None:
+        """Delete the dead letters that the caller's expired leases have made (L-6)."""
+        consumer = command.caller.consumer
+
+        def is_own(message: Message, holder: bytes) -> bool:
+            is_missing = Reason.MESSAGE_NOT_FOUND in results.get(message.id, ())
+            return is_missing and (holder == consumer or is_older_id_of_same_consumer(holder, consumer))
+
+        found = [(queue, each) for each in queue.parked if not each.avoids_until_ms and is_own(each, each.holder)]
+        for target, each in [(target, each) for target in self.queues.values() for each in target.messages]:
+            if (
+                each.state != LEASED
+                and each.deaths
+                and each.deaths[0][0] == queue.name
+                and is_own(each, each.late_holder)
+            ):
+                if target not in (self._targets(queue, replace(each, is_key_known=True, owed=None)) or ()):
+                    raise UnspecifiedError("whether a late ack finds a dead letter whose route has changed")
+                found.append((target, each))
+        if any(None in results[each.id] for _, each in found):
+            raise UnspecifiedError("whether the ack is still taken for a retry")
+        for target, each in found:
+            results[each.id] = {None}
+            target.acked_suspects += each.suspects_max is not None and each.state != PARKED and not target.takes_turns
+            target.leave(each)
+            if not command.is_final:
+                queue.settled_ms[consumer, c.Ack, each.id] = self.now_ms
+        for target in dict(found):
+            self.unpark(target)
+            self.room_made(target)
+        if found:
+            self.room_made(queue)
 
     def _results_without_lease(self, queue: Queue, command: c.Ack | c.Nack | c.Reject, id_: int) -> set[Reason | None]:
         """Only a retry succeeds (N-1, G-4). One that shares a range with a later one is remembered a little longer."""
@@ -398,14 +434,14 @@ class Model(Messages):
             self.queues[name], queue.declared, queue.is_tracked = queue, declared, queue.tracks_consumers
             self.routing = self.routing.with_binding(Binding("", command.routing_key, name))
             if command.dead_letter:
-                self._attach_dlq(queue, 0, 0, DEFAULT_FEATURES)
+                self._attach_dlq(queue, 0, 0)
                 queue.own_dlq.max_messages, queue.own_dlq.max_bytes = queue.max_messages, queue.max_bytes
         self.subscriptions.use(queue)
         return None
 
-    def _attach_dlq(self, queue: Queue, max_messages: int, max_bytes: int, options: QueueFeatures) -> None:
+    def _attach_dlq(self, queue: Queue, max_messages: int, max_bytes: int) -> None:
         name = queue.name + limits.DEAD_LETTER_SUFFIX
-        new = Queue(name, max_messages, max_bytes, -1, queue.user, options=options, is_dlq=True)
+        new = Queue(name, max_messages, max_bytes, -1, queue.user, options=DEFAULT_FEATURES, is_dlq=True)
         queue.own_dlq = self.queues.setdefault(name, new)
 
     def _ask_for_dead_letters(self, queue: Queue, command: c.AddDeadLetterQueue | c.SetJobDefaults) -> Reason | None:
@@ -413,12 +449,10 @@ class Model(Messages):
         if queue.is_dlq:
             return Reason.NOT_FOR_DEAD_LETTERS
         if isinstance(command, c.AddDeadLetterQueue):
-            self._attach_dlq(queue, queue.max_messages, queue.max_bytes, DEFAULT_FEATURES)
+            self._attach_dlq(queue, queue.max_messages, queue.max_bytes)
             queue.is_dlq_added = True
             return None
-        self._attach_dlq(
-            queue, limits.JOB_DEAD_LETTERS, limits.JOB_DEAD_LETTER_BYTES, QueueFeatures(overflow="drop_oldest")
-        )
+        self._attach_dlq(queue, limits.QUEUE_NUMBER_MAX, 0)
         queue.has_job_defaults = True
         queue.max_attempts = queue.max_attempts if queue.max_attempts > 0 else 5
         if not queue.options.group_max_unacked:
@@ -467,6 +501,8 @@ class Model(Messages):
 
     def _purge(self, queue: Queue, command: c.Purge) -> int:
         purged = [message for message in queue.messages if command.include_leased or message.state != LEASED]
+        if is_partial := command.only_backlog and queue.in_state(SCHEDULED, DELAYED, PARKED):
+            purged = queue.droppable()
         if ids := _ids(command.positions):
             purged = [message for each in ids for message in purged if message.id == each]
         had_parked = ids and any(message.state == PARKED for message in purged)
@@ -474,7 +510,7 @@ class Model(Messages):
             self.remove(queue, message, "purged")
         if had_parked:
             self.unpark(queue)
-        if purged and not command.positions:
+        if purged and not (command.positions or is_partial):
             self.watch(queue)
         self.room_made(queue)
         return len(purged)

@@ -258,8 +258,10 @@ class Sequence:
             self._apply(c.Redrive(self.root, name, 99 if ids else rng.randint(0, 5), target, ids))
         elif rng.random() < 0.1:
             self._apply(c.Redrive(self.root, rng.choice(QUEUES), 1))
+        elif (share := rng.random()) > 0.8 and not self.model.is_first_version:
+            self._apply(c.Purge(self.root, name, only_backlog=True))
         else:
-            self._apply(c.Purge(self.root, name, rng.random() < 0.5, ids))
+            self._apply(c.Purge(self.root, name, share < 0.5, ids))
 
     def change_job(self, rng: Random) -> None:
         name = self._queue(rng)

@@ -46,14 +46,19 @@ class Subscriptions:
         if process in self._process_ends_ms:
             self._process_ends_ms[process] = self._messages.now_ms + limits.SUBSCRIPTION_MS
 
-    def _end(self, queue: Queue, subscription: Subscription) -> None:
+    def _end(self, queue: Queue, subscription: Subscription, *, is_member_lost: bool = False) -> None:
         queue.subscriptions.remove(subscription)
         if queue.subscriptions:
             return
-        if queue.options.exclusive or queue.options.auto_delete:
-            self._retire(queue)
-        else:
+        routes = {
+            (each.exchange, each.key) for each in self._messages.routing.bindings if each.destination == queue.name
+        }
+        if not (queue.options.exclusive or queue.options.auto_delete):
             self.use(queue)
+        elif is_member_lost and routes == {("", queue.name)}:
+            queue.idle_until_ms = self._messages.now_ms + (queue.options.expires_ms or limits.REPLY_QUEUE_KEPT_MS)
+        else:
+            self._retire(queue)
 
     def may_lease(self, queue: Queue, consumer: bytes) -> bool | Reason:
         """Return whether the consumer's lease command may lease, or why it is rejected."""
@@ -82,7 +87,10 @@ class Subscriptions:
         for process in silent:
             del self._process_ends_ms[process]
         for queue, each in self._all():
-            if each.consumer[-_PROCESS_BYTES:] in silent or 0 < each.ends_ms <= now_ms:
+            if each.consumer[-_PROCESS_BYTES:] in silent:
+                self._end(queue, each, is_member_lost=True)
+        for queue, each in self._all():
+            if 0 < each.ends_ms <= now_ms:
                 self._end(queue, each)
         for queue in list(self._messages.queues.values()):
             if not queue.subscriptions and 0 < queue.idle_until_ms <= now_ms:

@@ -17,7 +17,6 @@ from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import vhosts_pb2
 
 ALMOST_FULL: Final = 0.9  # of either limit
-DEAD_LETTERS_ALMOST_FULL: Final = 0.8  # of either limit, for a dead-letter queue that drops messages
 MANY_KEYS: Final = 0.8  # of the limit of unique keys
 READER_LAG_PERCENT: Final = 75  # of the retention
 REJECTED_WITHIN_S: Final = 300  # Older rejections are no longer reported.
@@ -74,7 +73,6 @@ def find_queue_problems(queue: pb.Queue, trend: Trend | None = None) -> list[Que
     """
     found = (
         *_capacity_problems(queue),
-        *_dead_letter_problems(queue),
         *_key_problems(queue),
         *_retention_problems(queue),
         *_consumer_problems(queue, trend),
@@ -150,16 +148,6 @@ def _capacity_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
         yield QueueProblem(QueueProblemKind.REJECTING, f"{rejected} ({total} since it was created).")
     if ALMOST_FULL <= fill < 1:
         yield QueueProblem(QueueProblemKind.ALMOST_FULL, holds)
-
-
-def _dead_letter_problems(queue: pb.Queue) -> Iterator[QueueProblem]:
-    if queue.dead_letters_of and queue.options.overflow == "drop_oldest":
-        ratios = fill_ratios(
-            count_messages(queue.counts), queue.limits.messages, queue.counts.bytes, queue.limits.bytes
-        )
-        if (fill := max(ratios.values(), default=0.0)) >= DEAD_LETTERS_ALMOST_FULL:
-            text = f"It is {fill:.0%} full, and at its limit deletes the oldest dead letters."
-            yield QueueProblem(QueueProblemKind.ALMOST_FULL, text)
 
 
 def _key_problems(queue: pb.Queue) -> Iterator[QueueProblem]:

@@ -333,9 +333,9 @@ def definitions_from_responses(
 ) -> Definitions:
     """Return the definitions of a cluster, without its built-in roles, and without temporary queues."""
     queues, roles = [each for each in queues if not each.delayed_exchange], [*roles]
-    of_jobs = {each.dead_letter_queue for each in queues if each.job_defaults.dead_letter_queue}
+    of_jobs = {each.dead_letter_queue for each in queues if _has_undeclared_dead_letter_queue(each)}
     letters = {each.name: build_queue_entry(each) for each in queues if each.name in of_jobs}
-    queues = [each for each in queues if each.name not in of_jobs]  # Workers create them again.
+    queues = [each for each in queues if each.name not in of_jobs]  # Workers and failures create them again.
     transient = _find_temporary_queues(queues)
     temporary = {each.name: build_queue_entry(each) for each in queues if each.name in transient}
     queues = [queue for queue in queues if queue.name not in transient or _is_declared_durable(queue)]
@@ -370,6 +370,10 @@ def definitions_from_responses(
     )
 
 
+def _has_undeclared_dead_letter_queue(queue: queues_pb2.Queue) -> bool:
+    return queue.job_defaults.dead_letter_queue or queue.keeps_only_failures
+
+
 def _is_declared_durable(queue: queues_pb2.Queue) -> bool:
     """Return whether an auto-delete queue was declared durable, as provisioning tools do."""
     is_temporary = queue.options.exclusive or queue.dead_letter_queue or queue.name.startswith("amq.")
@@ -393,7 +397,7 @@ def build_queue_entry(queue: queues_pb2.Queue) -> Definition:
         if queue.options.auto_delete and defined.get("overflow") == "skip":
             del defined["overflow"]  # It is the default, which the entry would otherwise make explicit.
         defined |= _build_option_sources(queue.definition)
-    if queue.dead_letter_queue and not queue.job_defaults.dead_letter_queue:
+    if queue.dead_letter_queue and not _has_undeclared_dead_letter_queue(queue):
         defined["dead_letters"] = True
     for side in SIDES:
         if entries := getattr(queue.access, side):

@@ -236,13 +236,15 @@ class Consumer:
     def adopt_leases(self, leases: Sequence[Delivery], held: Sequence[PositionRange] = ()) -> None:
         """Take over an earlier consume RPC's leases on messages that the client has already received.
 
-        Those of the messages `held` that were deleted count as kept too, so that their acks succeed (N-9).
+        Those of the messages `held` that were deleted count as kept too, so that their acks succeed (N-9). So do
+        those that have become dead letters, which their acks delete (L-6).
         """
         self.adopted = leases
         self.kept = [PositionRange(each.position, each.count) for each in leases]
-        self.kept += self._machine().deleted_among(self.key, held)
+        letters = self._machine().dead_letters_awaiting_ack(self.key, self.holder.consumer, held)
+        self.kept += dict.fromkeys((*self._machine().deleted_among(self.key, held), *letters))
         self.unacked = sum([each.count for each in self.kept])
-        self._has_session = bool(leases)
+        self._has_session = bool(leases or letters)
 
     def take_pending_deliveries(self) -> Sequence[Delivery]:
         """Return the next messages to deliver, or () if there are none. Then call `update_credit_after_send`.

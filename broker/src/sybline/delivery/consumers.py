@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 from sybline import limits
 from sybline.auth.tokens import new_consumer_id
 from sybline.clock import Clock
+from sybline.conventions.user_grants import RPC_QUEUE_NAME
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.consumer import LEASE_MS, Consumer, ConsumerIdentity
 from sybline.delivery.cutting import split_by_consumers, split_by_keys
@@ -236,6 +237,8 @@ class Consumers:
         queues it ends at once, so that a standby can become the single active consumer.
         """
         features = self._machine().queue_options(consumer.key)
+        if features.auto_delete and RPC_QUEUE_NAME.fullmatch(consumer.queue):  # Celery's caller cannot say so itself.
+            return limits.REPLY_QUEUE_KEPT_MS
         may_return = consumer.may_resume or consumer.is_draining or consumer.failure is not None
         may_return |= is_broken and (features.exclusive or features.auto_delete)
         return limits.SUBSCRIPTION_LINGER_MS if may_return and consumer.subscription else 0

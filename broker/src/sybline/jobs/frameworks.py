@@ -50,6 +50,7 @@ DRAMATIQ: Final = Framework(
 # The suffixes of the queues that its workers declare. A deny covers them.
 DRAMATIQ_DELAYED: Final = ".DQ"
 DRAMATIQ_FAILED: Final = ".XQ"
+DRAMATIQ_SUFFIXES: Final = (DRAMATIQ_FAILED, DRAMATIQ_DELAYED)
 SPRING: Final = Framework("__TypeId__", "message-id")
 AMQP: Final = Framework("type", "message-id")
 

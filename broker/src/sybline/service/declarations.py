@@ -96,7 +96,7 @@ class QueueDeclarations:
             CallError: its dead-letter target is not a valid name.
         """
         if (queue := self._find_queue(name)) is not None:
-            if request.dead_letters and queue.has_default_dead_letter_queue:  # A worker has come first (Q-10).
+            if queue.has_job_defaults and queue.has_default_dead_letter_queue:  # A worker has come first (Q-10).
                 request = replace(request, dead_letters=False)
             return await self._redeclare(queue, key, request)
         definition = self._build_definition(request)

@@ -208,7 +208,7 @@ def _check_dead_letter_links(state: State, queue: Queue) -> None:
         assert queue.dead_letter_of == queue.source.name
     if queue.dead_letters is not None:
         assert queue.dead_letters.source is queue
-        assert queue.config.dead_letter
+        assert queue.config.dead_letter or state.version >= versions.KEPT_FAILURES
     assert state.numbers[queue.number] is queue
     assert (state.job_history_of(queue) is not None) == bool(queue.options.job_history_ms)
     assert queue.keys or queue.dead_letter_of or queue.delays_for or queue.coverage, (

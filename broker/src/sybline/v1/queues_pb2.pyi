@@ -38,7 +38,7 @@ MESSAGE_STATE_BLOCKED: MessageState
 MESSAGE_STATE_RETAINED: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream", "expiry_suspended", "flow", "job_defaults", "delayed_exchange")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream", "expiry_suspended", "flow", "job_defaults", "delayed_exchange", "keeps_only_failures")
     class OptionSourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +67,7 @@ class Queue(_message.Message):
     FLOW_FIELD_NUMBER: _ClassVar[int]
     JOB_DEFAULTS_FIELD_NUMBER: _ClassVar[int]
     DELAYED_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_ONLY_FAILURES_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -88,7 +89,8 @@ class Queue(_message.Message):
     flow: FlowStatus
     job_defaults: JobDefaults
     delayed_exchange: str
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ..., flow: _Optional[_Union[FlowStatus, _Mapping]] = ..., job_defaults: _Optional[_Union[JobDefaults, _Mapping]] = ..., delayed_exchange: _Optional[str] = ...) -> None: ...
+    keeps_only_failures: bool
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ..., flow: _Optional[_Union[FlowStatus, _Mapping]] = ..., job_defaults: _Optional[_Union[JobDefaults, _Mapping]] = ..., delayed_exchange: _Optional[str] = ..., keeps_only_failures: _Optional[bool] = ...) -> None: ...
 
 class JobDefaults(_message.Message):
     __slots__ = ("dead_letter_queue", "limits")

@@ -144,6 +144,20 @@ async def test_only_the_latest_delivery_is_handed_out_and_none_of_an_acked_messa
     assert (await broker.queue_info("q")).ready == leased(api) == 0
 
 
+@pytest.mark.parametrize("resumes", [False, True])
+async def test_job_that_succeeds_after_the_timeout_of_its_last_attempt_is_no_dead_letter(api, broker: Broker, resumes):
+    await broker.create_queue("q", consumer_timeout_ms="5s", max_attempts=1, dead_letters=True)
+    await broker.publish("q", b"x")
+    async with broker.consume("q", prefetch=1) as consumer:
+        job = await anext(consumer)
+        api.log.advance(6)
+        assert api.log.machine.queue("q-dlq").ready == 1
+        if resumes:
+            await renew(api, consumer)
+        await job.ack()
+    assert api.log.machine.queue("q-dlq").ready == 0
+
+
 @pytest.mark.slow
 def test_blocking_consumer_skips_prefetched_messages_after_the_timeout():
     with sybline.testing.broker().blocking() as broker:

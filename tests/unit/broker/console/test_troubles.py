@@ -81,7 +81,6 @@ def test_queue_is_reported_as_growing_only_if_its_backlog_rose_enough_and_inflow
 def test_console_and_alerts_use_the_same_thresholds() -> None:
     expressions = dict(re.findall(r"alert: (\w+)\n +expr: (.*)", ALERTS.read_text()))
     assert expressions["SyblineQueueAlmostFull"].endswith(f">= {troubles.ALMOST_FULL}")
-    assert expressions["SyblineDeadLettersAlmostFull"].endswith(f">= {troubles.DEAD_LETTERS_ALMOST_FULL}")
     assert expressions["SyblineUniqueKeysAlmostFull"].endswith(f">= {troubles.MANY_KEYS}")
     assert expressions["SyblineMessageUnacked"].endswith(f">= {troubles.UNACKED_S}")
     assert f"[{troubles.REJECTED_WITHIN_S // 60}m]" in expressions["SyblineQueueRejectsPublishes"]

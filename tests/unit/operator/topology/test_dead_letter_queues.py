@@ -37,7 +37,7 @@ class Actors:
         if world.machine.queue(QUEUE) is None:
             await self.run(f"queues create {QUEUE} --type classic")
         world.by_hand(c.SetJobDefaults(world.api.admin, QUEUE, True))
-        return before or limits.JOB_DEAD_LETTERS
+        return before or limits.QUEUE_NUMBER_MAX
 
     async def command(self):
         await self.run(f"queues create {QUEUE} --type classic --dead-letters")

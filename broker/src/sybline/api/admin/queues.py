@@ -92,7 +92,7 @@ class QueueAdministration:
         now_ms = self._log.now_ms()
         age_ms = machine.log_time_converter.ages_at(now_ms)
         shown = queue_to_proto(stats, access, now_ms, age_ms)
-        if any(stats.policies) or stats.has_job_defaults:
+        if stats.is_overridden:
             shown.option_sources.update(machine.option_sources(key))
         timeout_ms = min(machine.consumer_timeout_ms(key), TTL_MS_MAX)
         if timeout_ms != stats.options.consumer_timeout_ms:  # It comes from the argument or a policy.
@@ -322,7 +322,6 @@ def queue_to_proto(
     refused, duplicates = split_duplicates(counters)
     limits, options = _options_to_proto_fields(stats.declared.own)
     policy, operator_policy = stats.policies
-    is_overridden = any(stats.policies) or stats.has_job_defaults
     job_defaults = {
         "dead_letter_queue": stats.has_default_dead_letter_queue,
         "limits": dict(stats.job_limits or ()) or None,
@@ -335,10 +334,11 @@ def queue_to_proto(
         options=options,
         policy=policy.name if policy else None,
         operator_policy=operator_policy.name if operator_policy else None,
-        effective_options=_options_to_proto_fields(stats.effective_options)[1] if is_overridden else None,
+        effective_options=_options_to_proto_fields(stats.effective_options)[1] if stats.is_overridden else None,
         job_defaults=job_defaults if stats.has_job_defaults else None,
         definition=definition_to_proto_fields(stats.declared.definition),
         dead_letter_queue=stats.dead_letters,
+        keeps_only_failures=stats.keeps_only_failures,
         dead_letters_of=stats.source,
         access={"producers": producers, "consumers": consumers},
         flow=_flow_status_to_proto(stats, now_ms, age_ms),

@@ -148,7 +148,7 @@ def _policy_rows(queue: pb.Queue, effective: QueueOptions) -> Iterator[tuple[str
     if not own.consumer_timeout_ms:  # No option is derived from this argument (ADR-0045).
         argument_ms = json.loads(queue.definition.arguments or "{}").get("x-consumer-timeout") or 0
         own = replace(own, consumer_timeout_ms=min(argument_ms, TTL_MS_MAX))
-    jobs = "on" if queue.HasField("job_defaults") else ""
+    jobs = "on" if queue.HasField("job_defaults") or "job defaults" in queue.option_sources.values() else ""
     for source, name in (("policy", queue.policy), ("operator policy", queue.operator_policy), ("job defaults", jobs)):
         changed = [each for each in FIELDS if queue.option_sources.get(each.name) == source]
         yield source, name if changed or not name else f"{name}, which changes no option"

@@ -25,7 +25,7 @@ export function sourceTable() {
 
   function draw(queue) {
     const { policy, operator_policy: operator, options, effective_options: effective, option_sources: sources } = queue;
-    section.hidden = !(policy || operator || queue.job_defaults);
+    section.hidden = !(policy || operator || queue.job_defaults || Object.values(sources ?? {}).includes("job defaults"));
     const state = JSON.stringify([policy, operator, options, effective, queue.job_defaults]);
     if (!effective || state === drawn) return;
     drawn = state;
@@ -34,7 +34,7 @@ export function sourceTable() {
     const applied = Object.entries(names).flatMap(([kind, name]) => (name ? `${kind} ${name}` : []));
     put(matching, h("a", { href: link("policies") }, applied.join(", ")));
     const describeSource = (name) =>
-      sources[name] === "job defaults" && name in (queue.job_defaults.limits ?? {})
+      sources[name] === "job defaults" && name in (queue.job_defaults?.limits ?? {})
         ? "the application's code"
         : `${sources[name]} ${names[sources[name]] ?? ""}`.trim();
     const drawRow = ([name, label, text], i) =>

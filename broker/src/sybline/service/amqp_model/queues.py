@@ -14,6 +14,7 @@ from sybline.amqp_codec.extensions import (
     KEEP_LIMITS_ARGUMENT,
 )
 from sybline.conventions.exchange_kinds import ROUTING_KEYS_ALIAS
+from sybline.jobs.frameworks import DRAMATIQ_FAILED
 from sybline.queue_options import QueueOptions
 from sybline.service.amqp_model.actor import Actor
 from sybline.service.amqp_model.bindings import add_binding, propose_removal, remove_binding
@@ -29,7 +30,7 @@ from sybline.service.amqp_model.names import (
 )
 from sybline.service.declarations import compare_arguments
 from sybline.service.validation import check_binding_key, check_queue_name, check_routing_key
-from sybline.state_machine import commands
+from sybline.state_machine import commands, versions
 from sybline.state_machine.accounts.expressions import permissions_to_bind, permissions_to_forward, required_permissions
 from sybline.state_machine.declared import arguments
 from sybline.state_machine.declared.queue_requests import QueueRequest
@@ -229,9 +230,21 @@ class QueueMethods:
     async def purge(self, method: methods.QueuePurge) -> methods.QueuePurgeOk:
         name = self.resolve_queue_name(method.queue)
         await self._check_may_modify(Action.PURGE_QUEUE, name)
-        reply = await self._client.execute(commands.Purge(self._client.login, name))
-        assert isinstance(reply, Moved)
-        return methods.QueuePurgeOk(min(reply.count, limits.QUEUE_NUMBER_MAX))
+        queue, purged = self._find_queue(name), 0
+        backlog = 0 if queue is None else queue.ready  # Publishers must not keep the purge going.
+        command = commands.Purge(self._client.login, name, only_backlog=self._spares_waiting_jobs(queue))
+        while True:
+            reply = await self._client.execute(command)
+            assert isinstance(reply, Moved)
+            purged += reply.count
+            if not command.only_backlog or reply.count != limits.MOVES_PER_COMMAND_MAX or purged >= backlog:
+                return methods.QueuePurgeOk(min(purged, limits.QUEUE_NUMBER_MAX))
+
+    def _spares_waiting_jobs(self, queue: QueueStats | None) -> bool:
+        """Plain Celery's countdowns and retries wait in its workers, beyond a purge. dramatiq's `flush` drops all."""
+        if queue is None or self._machine().version < versions.PURGE_OF_BACKLOG:
+            return False
+        return queue.has_job_defaults and queue.options.dead_letter_routing_key != queue.name + DRAMATIQ_FAILED
 
     async def delete(self, method: methods.QueueDelete) -> methods.QueueDeleteOk:
         client, name = self._client, self.resolve_queue_name(method.queue)

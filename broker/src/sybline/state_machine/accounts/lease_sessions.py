@@ -17,7 +17,7 @@ from sybline.state_machine.commands import Caller, LeaseMessages, Renew, ResumeC
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import decide
 from sybline.state_machine.permissions.messages import Consume
-from sybline.state_machine.queues.leases import acks, leasing, renewal, workers
+from sybline.state_machine.queues.leases import acks, late_acks, leasing, renewal, workers
 from sybline.state_machine.replies import AnyReply, Leased, Reason, Rejected, Reply
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import account_of
@@ -58,7 +58,8 @@ def decide_resume(state: State, meta: Meta, command: ResumeConsumer) -> Decision
         end_sessions(state, earlier.values())
         return reply
 
-    return _with_new_session(state, caller, login, change) if kept else change
+    needs_session = kept or late_acks.find_dead_letters(state, queue, caller.consumer, command.ranges)
+    return _with_new_session(state, caller, login, change) if needs_session else change
 
 
 def _with_new_session(state: State, caller: Caller, login: Caller, decided: Decision) -> Decision:

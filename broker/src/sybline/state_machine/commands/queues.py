@@ -21,6 +21,7 @@ from sybline.state_machine.versions import (
     JOB_LIMITS,
     KEYS_FREED_BEFORE_RESULTS,
     ORPHANS,
+    PURGE_OF_BACKLOG,
     RESCHEDULING,
     SCHEDULES,
 )
@@ -62,8 +63,10 @@ class Purge(Command, frozen=True, tag=18):
     queue: str
     include_leased: bool = False
     positions: tuple[PositionRange, ...] = ()  # If set, purge only these messages.
+    # Purge only ready and blocked messages. Send it again if it has removed MOVES_PER_COMMAND_MAX of them.
+    only_backlog: bool = False
     since = 1
-    fields_since: ClassVar = {"include_leased": 1, "positions": 2}
+    fields_since: ClassVar = {"include_leased": 1, "positions": 2, "only_backlog": PURGE_OF_BACKLOG}
 
 
 class CancelByKey(Command, frozen=True, tag=210):

@@ -21,6 +21,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.vhosts.names import account_of
 
+_READING_ACTIONS: Final = (Action.PEEK_QUEUE, Action.REDRIVE_QUEUE)
 _MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action.BATCH_ACK)
 # RabbitMQ wants permissions for server-named queues, but none for direct reply-to.
 _OPEN_TO_EXPRESSIONS: Final = (limits.REPLY_QUEUE_PREFIX, limits.DIRECT_REPLY_TO + ".")
@@ -34,6 +35,15 @@ class PerformAction(Struct, gc=False):
     names: Sequence[str] = ()
 
     def check(self, who: Subject) -> Verdict:
+        if (rejected := self._check_names(who)) or self.action not in _READING_ACTIONS or not self.names:
+            return rejected
+        # Whoever may change the access lists gains nothing by being left out, and needs to see and retry all jobs.
+        queue = who.vhost.queues.get(self.names[0])
+        if queue is None or not who.inherits_lists or who.may(Action.MANAGE_QUEUE_ACCESS):
+            return None
+        return who.check_consumers(self.action, queue)
+
+    def _check_names(self, who: Subject) -> Verdict:
         action, names, grant = self.action, self.names, who.grants.get(self.action)
         if grant is not None and (grant.is_unlimited or not names):
             return None
@@ -54,9 +64,7 @@ class Consume(Struct, gc=False):
 
     def check(self, who: Subject) -> Verdict:
         rejected, queue = PerformAction(self.action, (self.queue,)).check(who), who.vhost.queues.get(self.queue)
-        if rejected or queue is None or queue.consumers is None:
-            return rejected
-        return who.check_access_list(self.action, self.queue, queue.consumers)
+        return rejected if rejected or queue is None else who.check_consumers(self.action, queue)
 
 
 class ReplaceJob(Struct, gc=False):
@@ -90,7 +98,7 @@ class AddToQueue(Struct, gc=False):
     action: Action
 
     def check(self, who: Subject) -> Verdict:
-        return who.check_access_list(self.action, self.queue, who.vhost.queues[self.queue].producers)
+        return who.check_producers(self.action, who.vhost.queues[self.queue])
 
 
 class Publish(Struct, gc=False):
@@ -109,9 +117,7 @@ class Publish(Struct, gc=False):
             if key.endswith(revocations.ROUTING_KEY) and (rejected := self._check_revocation(who, key)):
                 return rejected
         for queue in self.route or ():
-            if queue.producers is not None and (
-                rejected := who.check_access_list(self.action, queue.name, queue.producers)
-            ):
+            if rejected := who.check_producers(self.action, queue):
                 return rejected
         return None
 

@@ -1,8 +1,10 @@
-"""Finds whose messages are in a queue that Sybline has created by itself, so that a deny covers them there (A-13)."""
+"""Finds whose messages are in a queue, so that a deny or an access list covers them there too (A-5, A-13)."""
 
 from collections.abc import Iterator
 
-from sybline.jobs.frameworks import DRAMATIQ_DELAYED, DRAMATIQ_FAILED
+from sybline import limits
+from sybline.jobs.frameworks import DRAMATIQ_SUFFIXES
+from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.vhosts.vhost import Vhost
 
 
@@ -14,12 +16,26 @@ def list_sources(vhost: Vhost, name: str) -> Iterator[str]:
         yield queue.dead_letter_of
     elif queue.delays_for:
         yield queue.delays_for
-        yield from _list_bound_queues(vhost, queue.delays_for)
-    elif name.endswith((DRAMATIQ_FAILED, DRAMATIQ_DELAYED)):
+        yield from list_bound_queues(vhost, queue.delays_for)
+    elif name.endswith(DRAMATIQ_SUFFIXES):
         yield name.rpartition(".")[0]
 
 
-def _list_bound_queues(vhost: Vhost, first: str) -> Iterator[str]:
+def find_dramatiq_source(vhost: Vhost, queue: Queue) -> Queue | None:
+    """Return the queue whose failed or delayed jobs dramatiq keeps in this one."""
+    is_dramatiqs = queue.name.endswith(DRAMATIQ_SUFFIXES) and queue.history is None
+    return vhost.queues.get(queue.name.rpartition(".")[0]) if is_dramatiqs else None
+
+
+def list_source_queues(vhost: Vhost, queue: Queue) -> list[Queue]:
+    """Return the existing sources of a queue. An ordinary `NAME-dlq` has one too, if `NAME` dead-letters to it."""
+    namesake = vhost.queues.get(queue.name.removesuffix(limits.DEAD_LETTER_SUFFIX), queue)
+    if namesake is not queue and namesake.options.dead_letter_routing_key == queue.name:
+        return [namesake]
+    return [vhost.queues[name] for name in list_sources(vhost, queue.name) if name in vhost.queues]
+
+
+def list_bound_queues(vhost: Vhost, first: str) -> Iterator[str]:
     """Yield the queues that an exchange can reach with any routing key."""
     pending, seen = [first], set[str]()
     while pending:

@@ -14,7 +14,8 @@ from sybline.state_machine.accounts.grants import Grant, Grants
 from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, NAMED_ACTIONS, QUEUE_ACTIONS, Action
-from sybline.state_machine.permissions.sources import list_sources
+from sybline.state_machine.permissions.sources import find_dramatiq_source, list_source_queues, list_sources
+from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -168,6 +169,25 @@ class Subject(Struct, gc=False):
             if grant is not None and grant.permits(entity, with_patterns=True):
                 return None
         return forbidden(action, entity, f"topic {access}", key)
+
+    def check_consumers(self, action: Action, queue: Queue) -> Verdict:
+        """Check a queue's list of consumers or, if it has none, those of its sources (A-5)."""
+        if queue.consumers is not None:
+            return self.check_access_list(action, queue.name, queue.consumers)
+        for source in list_source_queues(self.vhost, queue) if self.inherits_lists else ():
+            if rejected := self.check_access_list(action, source.name, source.consumers):
+                return rejected if self.names_lists else forbidden(action, queue.name)
+        return None
+
+    def check_producers(self, action: Action, queue: Queue) -> Verdict:
+        """Check a queue's list of producers. dramatiq moves delayed jobs to their queue, so its list covers them."""
+        if queue.producers is None and (source := find_dramatiq_source(self.vhost, queue)) and self.inherits_lists:
+            queue = source
+        return self.check_access_list(action, queue.name, queue.producers)
+
+    @property
+    def inherits_lists(self) -> bool:
+        return self.state.version >= versions.INHERITED_LISTS
 
     def check_access_list(self, action: Action, queue: str, entries: frozenset[str] | None) -> Verdict:
         """Deny an action if the queue's producer or consumer list has neither the user nor one of its roles (A-5)."""

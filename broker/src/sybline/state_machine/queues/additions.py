@@ -5,11 +5,13 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
+from sybline.jobs.frameworks import DRAMATIQ_SUFFIXES
 from sybline.queue_options.job_limits import read_job_limits
+from sybline.state_machine import versions
 from sybline.state_machine.commands import AddDeadLetterQueue, Caller, SetJobDefaults
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
-from sybline.state_machine.declared.stored_options import Options
+from sybline.state_machine.declared.stored_options import NO_LIMITS, Options
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise, decide
 from sybline.state_machine.permissions.actions import Action
@@ -20,12 +22,8 @@ from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
 
-# Parked dead letters would fill their queue, and unbounded ones the disk. Either would stop the application.
-_BOUNDED: Final[Options] = {
-    "max_messages": limits.JOB_DEAD_LETTERS,
-    "max_bytes": limits.JOB_DEAD_LETTER_BYTES,
-    "overflow": "drop_oldest",
-}
+# The dead-letter queue of the job defaults has these options up to state version 11.
+_BOUNDED: Final[Options] = {"max_messages": 100_000, "max_bytes": 256 * limits.MIB, "overflow": "drop_oldest"}
 
 
 def decide_add_dead_letter_queue(state: State, meta: Meta, command: AddDeadLetterQueue) -> Decision:
@@ -70,16 +68,52 @@ def decide_set_job_defaults(state: State, meta: Meta, command: SetJobDefaults) -
 
     def change() -> AnyReply:
         if is_missing:
-            _create(state, queue, _BOUNDED)
+            _create(state, queue, {} if state.version >= versions.KEPT_JOBS else _BOUNDED)
         queue.mark_dirty()
         queue.has_job_defaults = command.enabled
         queue.default_history_ms = history_ms if command.enabled else 0
         if is_replaced or not command.enabled:
             queue.job_limits = command.limits if command.enabled else None
         options.redefine_queue(state, queue, options.upgrade_declaration(state, queue.declared), command.caller)
+        if state.version >= versions.KEPT_JOBS:
+            _update_dramatiq_queues(state, queue)
         return Done()
 
     return change
+
+
+def _update_dramatiq_queues(state: State, source: Queue) -> None:
+    """Apply the job defaults of a queue to those with its failed and delayed jobs, or undo that."""
+    names = (source.name + each for each in DRAMATIQ_SUFFIXES)
+    for queue in filter(None, map(state.vhosts[source.vhost].queues.get, names)):
+        had_ttl_ms = queue.options.message_ttl_ms
+        options.recompute_options(state, queue)
+        if queue.marked is not None and had_ttl_ms and not 0 < queue.options.message_ttl_ms <= had_ttl_ms:
+            queue.marked.expiries.keep_only(())  # The jobs that have failed already are kept too.
+            queue.marked.overdue.clear()
+
+
+def keep_existing_jobs(state: State) -> None:
+    """Migrate to state version 12, in which no default deletes a job."""
+    for _, queue in sorted(state.numbers.items()):
+        if queue.has_job_defaults:
+            options.recompute_options(state, queue)
+            _update_dramatiq_queues(state, queue)
+        elif queue.dead_letter_of and queue.declared.definitions:
+            _lift_bound(state, queue)
+
+
+def _lift_bound(state: State, letters: Queue) -> None:
+    """Remove the limits that the job defaults have set. A limit that somebody has changed stays, with its overflow."""
+    has = letters.declared
+    if has.original != QueueDefinition().with_options(_BOUNDED):
+        return
+    own = has.own.by_name()
+    lifted = {name: NO_LIMITS[name] for name in ("max_messages", "max_bytes") if own[name] == _BOUNDED[name]}
+    if len(lifted) == 2:
+        lifted["overflow"] = "reject"
+    declared = Declared.of(has.definition.with_options(lifted), has.original)
+    options.redefine_queue(state, letters, declared, Caller("", b""))
 
 
 def _find_queue(state: State, command: AddDeadLetterQueue | SetJobDefaults, wanted: str) -> Queue | Rejected:
@@ -106,6 +140,6 @@ def _check_creation(state: State, caller: Caller, queue: Queue) -> Rejected | No
 
 
 def _create(state: State, queue: Queue, own: Options) -> None:
-    declared = Declared.of(QueueDefinition().with_options(own))
-    letters = state.add_queue(queue.vhost, queue.name + limits.DEAD_LETTER_SUFFIX, declared, dead_letter_of=queue.name)
-    letters.consumers = queue.consumers  # Dead letters have the content of its messages.
+    letters = job_defaults.create_dead_letter_queue(state, queue, own)
+    if state.version < versions.INHERITED_LISTS:
+        letters.consumers = queue.consumers

@@ -35,8 +35,9 @@ from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise, decide
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.topology import DefineQueue
-from sybline.state_machine.queues import deletion, flow_control, options, peeking, removal
+from sybline.state_machine.queues import deletion, flow_control, job_defaults, options, peeking, removal
 from sybline.state_machine.queues.dead_lettering import dead_letters
+from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
@@ -137,6 +138,8 @@ def _create_queue(state: State, command: DeclareQueue, declared: Declared) -> An
     vhost.routing.bind(command.routing_key, queue)
     job_history.follow_option(state, queue)
     options.apply_matching_policies(state, queue, is_new=True)
+    if job_defaults.keeps_jobs(state, queue):
+        options.recompute_options(state, queue)
     return Done()
 
 
@@ -211,11 +214,11 @@ def reconfigure(state: State, queue: Queue, command: ConfigureQueue) -> Declared
     """Return a queue's declaration after a ConfigureQueue command."""
     has, own = options.upgrade_declaration(state, queue.declared), _read_options(queue, command)
     if command.definition is not None:
-        has = Declared.of(command.definition, has.original)
-    elif command.explicit:
+        return Declared.of(command.definition, has.original).with_own_options(own)
+    if command.explicit:
         values = own.by_name()
         has = Declared.of(has.definition.with_options({name: values[name] for name in command.explicit}), has.original)
-    return has.with_own_options(own)
+    return job_defaults.keep_choices(state, queue, has.with_own_options(own), command.explicit)
 
 
 def decide_delete_queue(state: State, meta: Meta, command: DeleteQueue) -> Decision:
@@ -252,6 +255,8 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
         return lambda: _purge_by_ids(state, queue, command)
     if command.positions:
         return lambda: _purge_positions(state, queue, command.positions)
+    if command.only_backlog and (queue.scheduled or queue.delayed.messages or queue.parked.messages):
+        return lambda: _purge_backlog(state, queue)
     stay = 0 if command.include_leased else queue.leased.messages
     if queue.total == stay:
         return Moved(0)
@@ -264,6 +269,17 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
         return Moved(removed)
 
     return change
+
+
+def _purge_backlog(state: State, queue: Queue) -> AnyReply:
+    removed, most = 0, limits.MOVES_PER_COMMAND_MAX
+    while removed < most and (span := next(overflow.droppable_ranges(state, queue), None)) is not None:
+        span.count = min(span.count, most - removed)
+        removed += span.count
+        queue.detach_range(span)
+        removal.remove(state, queue, span, removal.PURGED)
+    dead_letters.on_space_freed(state, queue)
+    return Moved(removed)
 
 
 def _purge_by_ids(state: State, queue: Queue, command: Purge) -> AnyReply:
@@ -365,7 +381,7 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
     def change() -> AnyReply:
         letters = None if queue.declared.own.config.dead_letter else queue.dead_letters  # That of the job defaults.
         if letters is not None and consumers is not None and state.version >= versions.INHERITED_DENIES:
-            _restrict_consumers(letters, queue.consumers, consumers)
+            _restrict_consumers(state, letters, queue.consumers, consumers)
         queue.mark_dirty()
         queue.producers = producers
         queue.consumers = consumers
@@ -374,9 +390,9 @@ def decide_set_queue_access(state: State, meta: Meta, command: SetQueueAccess) -
     return change
 
 
-def _restrict_consumers(letters: Queue, before: frozenset[str] | None, after: frozenset[str]) -> None:
-    """Remove from a dead-letter queue whom its source removes. It admits nobody new, as its list may be deliberate."""
-    if letters.consumers is None and before is None:
+def _restrict_consumers(state: State, letters: Queue, before: frozenset[str] | None, after: frozenset[str]) -> None:
+    """Remove from a copied list whom its source removes. It admits nobody new, as the list may be deliberate."""
+    if letters.consumers is None and before is None and state.version < versions.INHERITED_LISTS:
         kept = after
     elif letters.consumers is not None and before is not None and letters.consumers <= before:
         kept = letters.consumers & after

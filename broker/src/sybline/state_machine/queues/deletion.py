@@ -3,12 +3,15 @@
 from typing import Final
 
 from sybline import limits
+from sybline.jobs.frameworks import DRAMATIQ_SUFFIXES
 from sybline.state_machine import versions
+from sybline.state_machine.permissions.sources import list_source_queues
 from sybline.state_machine.queues import removal, ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 
 RETIRED_PER_ENTRY_MAX: Final = 200  # Each takes up to 100 us.
 
@@ -47,6 +50,8 @@ def delete_with_empty_dead_letter_queue(state: State, queue: Queue, reason: str 
 def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
     """Remove a queue with its bindings, consumers and messages."""
     vhost = state.vhosts[queue.vhost]
+    if queue.consumers is not None and state.version >= versions.INHERITED_LISTS:
+        _pass_on_consumers(vhost, queue)
     vhost.routing.unbind_all(queue)
     vhost.exchanges.unbind_queue(queue, state.now_ms)
     for consumer in list(queue.holdings):
@@ -64,3 +69,12 @@ def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> N
         removal.remove(state, queue, "all", reason)
     state.remove_queue(queue)
     state.waits.wake(ROUTES)
+
+
+def _pass_on_consumers(vhost: Vhost, source: Queue) -> None:
+    """Keep the failed and delayed jobs restricted that outlive their queue (A-5)."""
+    names = (source.name + each for each in (limits.DEAD_LETTER_SUFFIX, *DRAMATIQ_SUFFIXES))
+    for queue in filter(None, map(vhost.queues.get, names)):
+        if queue.total and queue.consumers is None and source in list_source_queues(vhost, queue):
+            queue.mark_dirty()
+            queue.consumers = source.consumers

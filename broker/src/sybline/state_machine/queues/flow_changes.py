@@ -9,7 +9,7 @@ from sybline.state_machine.declared.stored_options import StoredOptions
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
-from sybline.state_machine.queues import flow_control, options
+from sybline.state_machine.queues import flow_control, job_defaults, options
 from sybline.state_machine.queues.leases import subscriptions
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.group_limits import GroupException
@@ -47,9 +47,8 @@ def decide_change_queue(state: State, meta: Meta, command: ChangeQueue) -> Decis
         if queue.dead_letter_of and not BY_NAME[name].applies_to_dead_letters:
             return Rejected(Reason.NOT_FOR_DEAD_LETTERS, queue.name, (name,))
     has = options.upgrade_declaration(state, queue.declared)
-    declared = has.with_own_options(
-        StoredOptions(has.own.config, structs.replace(has.own.features, **dict(command.changes)))
-    )
+    own = StoredOptions(has.own.config, structs.replace(has.own.features, **dict(command.changes)))
+    declared = job_defaults.keep_choices(state, queue, has.with_own_options(own))
     if declared == queue.declared:
         return Done(changed=False)
 

@@ -6,6 +6,7 @@ These functions mutate the state while a command is applied, and cannot fail.
 from typing import Final
 
 from sybline import limits
+from sybline.jobs.frameworks import DRAMATIQ_SUFFIXES
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.consumer_timeout import resolve_timeout_ms
@@ -69,13 +70,15 @@ def match_policies(policies: Policies, queue: Queue, declared: Declared) -> tupl
     return policies.match(name, kind), MATCH_STEPS + policies.match_cost(name, kind)
 
 
-def derive_effective_options(declared: Declared, matched: PolicyMatch) -> StoredOptions:
-    """Return the options of a queue under its policies."""
-    if matched == NO_MATCH:
-        return declared.own
-    return StoredOptions.of(
-        declared.options_under_policy(matched.definition()), dead_letters=declared.own.config.dead_letter
-    )
+def derive_effective_options(state: State, queue: Queue, declared: Declared, matched: PolicyMatch) -> StoredOptions:
+    """Return the options that a queue has with this declaration and these policies, and with its job defaults."""
+    derived = declared.own
+    if matched != NO_MATCH:
+        under_policy = declared.options_under_policy(matched.definition())
+        derived = StoredOptions.of(under_policy, dead_letters=derived.config.dead_letter)
+    if job_defaults.keeps_jobs(state, queue):
+        derived = job_defaults.prevent_losses(queue, declared.definition, matched.definition(), derived)
+    return job_defaults.fill_in(state, queue, declared, matched, derived) if queue.has_job_defaults else derived
 
 
 def policy_sources_by_option(queue: Queue) -> dict[str, str]:
@@ -86,7 +89,7 @@ def policy_sources_by_option(queue: Queue) -> dict[str, str]:
     sources = {name: "policy" if effective[name] == by_policy[name] else "operator policy" for name in changed}
     if consumer_timeout_ms(queue, queue.policies) != consumer_timeout_ms(queue, NO_MATCH):
         sources["consumer_timeout_ms"] = "policy"
-    if queue.has_job_defaults:
+    if queue.has_job_defaults or queue.name.endswith(DRAMATIQ_SUFFIXES):
         filled = StoredOptions(queue.config, queue.options).by_name()
         sources |= {name: job_defaults.SOURCE for name, value in filled.items() if value != effective[name]}
     return sources
@@ -108,10 +111,11 @@ def _apply_options(
     is_new: bool = False,
 ) -> None:
     queue.mark_dirty()
-    queue.declared, queue.policies, derived = declared, matched, derive_effective_options(declared, matched)
-    config, features = job_defaults.fill_in(state, queue, derived) if queue.has_job_defaults else derived
-    if has_new_target := config.dead_letter != queue.config.dead_letter:
-        job_defaults.link_dead_letter_queue(state, queue, is_used=config.dead_letter)
+    queue.declared, queue.policies = declared, matched
+    config, features = derive_effective_options(state, queue, declared, matched)
+    is_used = config.dead_letter or (queue.keeps_only_failures and not features.routes_dead_letters)
+    if has_new_target := is_used != (queue.dead_letters is not None):
+        job_defaults.link_dead_letter_queue(state, queue, is_used=is_used)
     # Consumers that are open already need some time to subscribe.
     grace_ms = 0 if queue.tracks_consumers or is_new else limits.SUBSCRIPTION_MS
     queue.config = config if queue.history is None else queue.history.effective_limits(config)

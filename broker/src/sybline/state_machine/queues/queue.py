@@ -192,7 +192,12 @@ class Queue(QueueMessages):
 
     @property
     def has_dead_letter_target(self) -> bool:
-        return self.dead_letters is not None or self.options.routes_dead_letters
+        return self.config.dead_letter or self.options.routes_dead_letters
+
+    @property
+    def keeps_only_failures(self) -> bool:
+        """Return whether it has a dead-letter queue that is no target for expiry or overflow (D-13)."""
+        return self.dead_letters is not None and not self.config.dead_letter
 
     @property
     def tracks_consumers(self) -> bool:

@@ -98,15 +98,24 @@ class QueueStats(Struct, frozen=True):
         return queue_key(self.vhost, self.name)
 
     @property
+    def is_overridden(self) -> bool:
+        """Whether a policy or the job defaults apply to it, which may be those of its source."""
+        return any(self.policies) or self.has_job_defaults or self.options != self.declared.own.features
+
+    @property
     def has_default_dead_letter_queue(self) -> bool:
-        """Whether it has its dead-letter queue only through the job defaults."""
+        """Whether it has its dead-letter queue without having declared one."""
         return bool(self.dead_letters) and not self.declared.own.config.dead_letter
 
     @property
+    def keeps_only_failures(self) -> bool:
+        """Whether it has its dead-letter queue only because a message has failed (D-13)."""
+        return self.has_default_dead_letter_queue and not self.has_job_defaults
+
+    @property
     def effective_options(self) -> StoredOptions:
-        return StoredOptions(
-            QueueConfig(self.size, self.retry_limit, bool(self.dead_letters), self.max_bytes), self.options
-        )
+        has_target = bool(self.dead_letters) and not self.keeps_only_failures
+        return StoredOptions(QueueConfig(self.size, self.retry_limit, has_target, self.max_bytes), self.options)
 
     @property
     def has_unique_jobs(self) -> bool:

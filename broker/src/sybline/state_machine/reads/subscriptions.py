@@ -1,11 +1,11 @@
 """The read-only queries of subscriptions, connections and exclusive queues."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 from sybline import limits
 from sybline.state_machine.accounts import listing
-from sybline.state_machine.commands import Caller
-from sybline.state_machine.queues.leases import subscriptions
+from sybline.state_machine.commands import Caller, PositionRange
+from sybline.state_machine.queues.leases import late_acks, subscriptions
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
@@ -35,6 +35,14 @@ class SubscriptionReads:
         """Return the single active consumer, b"" if there is none, or None if any consumer may lease (F-9)."""
         found = self._state.queues.get(queue)
         return None if found is None or found.subscribers is None else subscriptions.active_consumer(found)
+
+    def dead_letters_awaiting_ack(
+        self, queue: QueueKey, consumer: bytes, ranges: Sequence[PositionRange]
+    ) -> list[PositionRange]:
+        """Return those of a consumer's messages that have become dead letters, which its ack would delete (L-6)."""
+        found = self._state.queues.get(queue)
+        letters = () if found is None else late_acks.find_dead_letters(self._state, found, consumer, ranges)
+        return [PositionRange(position, 1) for position in sorted({each.position for each in letters})]
 
     def subscription_count(self, queue: QueueKey) -> int:
         """Return the number of subscriptions of a queue, or 0 if it is unknown."""

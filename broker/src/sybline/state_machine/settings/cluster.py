@@ -5,6 +5,7 @@ from sybline.state_machine.commands import AdoptSettings, ChooseSettings, RaiseV
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
+from sybline.state_machine.queues import additions
 from sybline.state_machine.queues.dead_lettering import unparking, wait_lists
 from sybline.state_machine.queues.leases import isolation
 from sybline.state_machine.replies import AnyReply, Done
@@ -70,7 +71,10 @@ def decide_raise_version(state: State, _meta: Meta, command: RaiseVersion) -> De
             retention.begin_counting_headers(state)
         if state.version < versions.HELD_JOBS <= command.version:
             isolation.acquit_all(state)
+        keeps_jobs = state.version < versions.KEPT_JOBS <= command.version
         state.set_version(command.version)
+        if keeps_jobs:  # It derives options by the new rules.
+            additions.keep_existing_jobs(state)
         return Done()
 
     return change

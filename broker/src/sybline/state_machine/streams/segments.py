@@ -9,7 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from msgspec import Struct, msgpack
+from msgspec import Struct, msgpack, structs
 
 from sybline.state_machine.checkpoints.pages import Capture, Paged, ReadPage
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
@@ -126,8 +126,8 @@ class IndexSegment(Paged):
         runs.counts.append(run.messages)
         runs.sizes.append(run.size_bytes)
         runs.times_ms.append(now_ms)
-        if run.dead_letter_info is not None:
-            runs.dead_letters[summary.runs] = msgpack.encode(run.dead_letter_info)
+        if run.dead_letter_info is not None:  # Without its holder, because no ack deletes from a stream.
+            runs.dead_letters[summary.runs] = msgpack.encode(structs.astuple(run.dead_letter_info)[:-1])
         if run.position < summary.ceiling:
             summary.is_ordered, summary.lowest = False, min(summary.lowest, run.position)
         summary.ceiling = max(summary.ceiling, run.position + run.messages)

@@ -46,7 +46,7 @@ class ChangePreview:
         matched, _ = options.match_policies(self._policies, queue, declared)
         if not queue.total or (command is None and matched == queue.policies):
             return QueuePreview(matched, {})
-        after = options.derive_effective_options(declared, matched)
+        after = options.derive_effective_options(self._state, queue, declared, matched)
         losses: dict[Cause, int] = {}
         if queue.history is not None:
             losses["retention"] = self._count_trimmed(queue.history, queue.options, after.features)

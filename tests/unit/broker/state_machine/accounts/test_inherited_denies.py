@@ -1,12 +1,15 @@
-"""A queue that Sybline creates is as private as its source (A-13)."""
+"""A queue that Sybline creates is as private as its source (A-5, A-13)."""
 
 import pytest
 
 from sybline.service.error_mapping import rejection_error
 from sybline.state_machine import commands as c
+from sybline.state_machine import versions
 from sybline.state_machine.permissions.actions import QUEUE_ACTIONS, Action
-from sybline.state_machine.permissions.messages import PerformAction
-from sybline.state_machine.replies import Enqueued
+from sybline.state_machine.permissions.messages import Consume, PerformAction
+from sybline.state_machine.permissions.questions import AccessQuery
+from sybline.state_machine.replies import Enqueued, Reason
+from tests.support.replicas import batch
 from tests.unit.broker.state_machine.releases.script import ReplicatedScript
 
 ACTIONS = (*QUEUE_ACTIONS, Action.CREATE_QUEUE, Action.DELETE_QUEUE)
@@ -66,15 +69,78 @@ def test_deny_for_another_target_does_not_stop_a_delayed_replacement(log):
     assert type(log.send("pay", exchange="later", delay_ms=1_000, headers=headers, by=user)) is not Enqueued
 
 
-def test_dead_letters_of_jobs_follow_the_list_of_consumers_until_they_have_their_own(log):
+def list_unreadable(log, user, operation=Consume):
+    return {each.name for each in log.machine.queue_stats() if log.machine.decide(user, operation(each.name))}
+
+
+def peeker(log):
+    return log.role("peeker", *((each.value, ("*",)) for each in QUEUE_ACTIONS))
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        Consume,
+        lambda name: PerformAction(Action.PEEK_QUEUE, (name,)),
+        lambda name: PerformAction(Action.REDRIVE_QUEUE, (name, "salaries-old")),
+    ],
+    ids=["consume", "peek", "redrive"],
+)
+def test_list_of_consumers_covers_every_way_to_read_failed_and_delayed_jobs(log, operation):
+    user = peeker(log)
+    for name, hidden in (("salaries", CREATED), ("mail", {"mail-dlq", "amq.delayed.later"})):
+        log.do(c.SetQueueAccess(log.root, name, (), ("root",)))
+        assert list_unreadable(log, user, operation) == {name, *hidden}
+        log.do(c.SetQueueAccess(log.root, name, (), ("root", "peeker")))
+        assert list_unreadable(log, user, operation) == set()
+
+
+def test_own_list_of_a_dead_letter_queue_takes_precedence(log):
+    user = peeker(log)
+    log.do(c.SetQueueAccess(log.root, "mail", (), ("root",)))
+    assert log.machine.decide(user, AccessQuery("GetMessages", "mail-dlq")).subject == "mail"
+    log.do(c.SetQueueAccess(log.root, "mail-dlq", (), ("peeker",)))
+    assert list_unreadable(log, user) == {"mail", "amq.delayed.later"}
+    assert list_unreadable(log, log.root) == {"mail-dlq"}
+
+
+def test_whoever_manages_the_lists_may_peek_and_redrive_but_not_consume(log):
+    log.do(c.SetQueueAccess(log.root, "mail", (), ("role:CONSUMER",)))
+    assert list_unreadable(log, log.root, lambda name: PerformAction(Action.PEEK_QUEUE, (name,))) == set()
+    log.do(c.Redrive(log.root, "mail-dlq", 1))
+    assert "mail-dlq" in list_unreadable(log, log.root)
+
+
+def test_ordinary_queue_with_the_name_of_a_dead_letter_queue_is_covered_once_it_is_the_target(log):
+    user = peeker(log)
+    log.queue("salaries-old-dlq")
+    log.do(c.SetQueueAccess(log.root, "salaries-old", (), ("root",)))
+    assert list_unreadable(log, user) == {"salaries-old"}
+    log.configure("salaries-old", dead_letter_routing_key="salaries-old-dlq")
+    assert list_unreadable(log, user) == {"salaries-old", "salaries-old-dlq"}
+
+
+def test_failed_jobs_stay_restricted_when_their_queue_is_deleted(log):
+    log.publish("salaries")
+    log.reject_all("salaries")
+    log.publish("salaries.XQ")
     log.do(c.SetQueueAccess(log.root, "salaries", (), ("root",)))
-    assert log.machine.access_list("salaries-dlq").consumers == ("root",)
-    log.do(c.SetQueueAccess(log.root, "salaries-dlq", (), ("role:ADMIN",)))
-    log.do(c.SetQueueAccess(log.root, "salaries", (), ()))
-    assert log.machine.access_list("salaries-dlq").consumers == ("role:ADMIN",)
+    log.do(c.DeleteQueue(log.root, "salaries"))
+    assert list_unreadable(log, peeker(log)) == {"salaries-dlq", "salaries.XQ"}
 
 
-def test_dead_letters_of_jobs_never_gain_a_consumer_from_their_queue(log):
-    for consumers, kept in ((("root",), "root"), (("root", "role:ADMIN"), "root"), (("role:ADMIN",), "role:DENY")):
-        log.do(c.SetQueueAccess(log.root, "salaries", (), consumers))
-        assert log.machine.access_list("salaries-dlq").consumers == (kept,)
+def test_list_of_producers_covers_the_delayed_jobs_of_dramatiq(log):
+    user = log.user("sender", "PRODUCER")
+    log.do(c.SetQueueAccess(log.root, "salaries", ("root",), ()))
+    assert log.apply(batch(user, ("salaries.DQ", b"job"))).reason is Reason.FORBIDDEN
+    log.publish("salaries.DQ")
+
+
+def test_list_that_an_earlier_release_has_copied_still_loses_whom_its_source_loses():
+    log = ReplicatedScript(version=versions.FLOOR)
+    log.queue("q")
+    log.do(c.SetQueueAccess(log.root, "q", (), ("root", "role:ADMIN")))
+    log.do(c.SetJobDefaults(log.root, "q", True))
+    log.do(c.RaiseVersion(versions.KNOWN))
+    log.do(c.SetQueueAccess(log.root, "q", (), ("root",)))
+    assert log.machine.access_list("q-dlq").consumers == ("root",)

@@ -28,3 +28,53 @@ def tables_ignore_the_memory_of_the_leader(log):
     log.queue("q")
     log.session("second")
     log.publish("q")
+
+
+@before("KEPT_JOBS")
+def job_defaults_leave_in_place_what_deletes_jobs(log):
+    log.classic_queue("q", {"x-max-length": 1})
+    log.classic_queue("q.XQ", {"x-message-ttl": 7 * 86_400_000})
+    log.classic_queue("q.DQ", {"x-max-length": 0})  # Deriving its options again would restart its idle time.
+    log.do(c.SetJobDefaults(log.root, "q", True))
+    assert log.publish("q", 2) == log.ids("q-dlq") + log.ids("q")
+    assert (log.stats("q-dlq").size, log.stats("q.XQ").options.message_ttl_ms) == (100_000, 7 * 86_400_000)
+
+
+@before("KEPT_FAILURES")
+def reject_deletes_in_a_queue_without_a_target(log):
+    log.queue("q")
+    jobs, holder = log.publish("q"), c.Caller("root", b"consumerprocess1")
+    log.do(c.LeaseMessages(holder, "q", 1, 1_000, 15_000, login=log.root.consumer))
+    log.discard(holder, "q", jobs)
+    assert log.machine.queue("q-dlq") is None
+
+
+@before("INHERITED_LISTS")
+def access_list_is_only_copied_to_the_dead_letter_queue_of_the_job_defaults(log):
+    for name in ("first", "later", "first.XQ"):
+        log.queue(name)
+    log.do(c.SetQueueAccess(log.root, "first", (), ("role:ADMIN",)))
+    for name in ("first", "later"):
+        log.do(c.SetJobDefaults(log.root, name, True))
+    log.do(c.SetQueueAccess(log.root, "later", (), ("role:ADMIN",)))
+    assert log.publish("first.XQ") == log.fetch(log.root, "first.XQ")
+    log.do(c.DeleteQueue(log.root, "first"))
+
+
+@before("KEPT_REPLY_QUEUES")
+def reply_queue_ends_with_the_member_of_its_consumer(log):
+    log.queue("replies", auto_delete=True)
+    log.do(c.Subscribe(log.root, "replies", b"consumerprocess1", ""))
+    log.tick(15_000)
+    assert log.machine.queue("replies") is None
+
+
+@before("LATE_ACKS_OF_DEAD_LETTERS")
+def late_ack_leaves_a_dead_letter(log):
+    log.queue("moved", attempts=1, dlq=True)
+    log.queue("parked", attempts=1, dead_letter_routing_key="nowhere")
+    for name in ("moved", "parked"):
+        jobs = log.publish(name)
+        log.fetch(log.root, name, lease_ms=1_000)
+        log.tick(1_000)
+        assert log.settle(log.root, name, jobs).failed

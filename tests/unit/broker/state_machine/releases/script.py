@@ -11,10 +11,13 @@ import msgspec
 from msgspec import structs
 
 from sybline import limits
+from sybline.queue_options import QueueOptions
 from sybline.replication.calls import codec
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.declared.declarations import write_declaration
+from sybline.state_machine.declared.queue_definition import derive_options_without_policy
+from sybline.state_machine.declared.queue_requests import QueueRequest
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
@@ -54,6 +57,12 @@ class Script(Replicas):
     def queue(self, name, key="", *, size=100_000, attempts=3, dlq=False, max_bytes=0, by=None, **features):
         options = QueueFeatures(**features) if features else None
         self.do(c.DeclareQueue(by or self.root, name, key or name, size, attempts, dlq, max_bytes, options))
+
+    def classic_queue(self, name, arguments=None):
+        """Declare a queue as AMQP does."""
+        definition = QueueRequest(type="classic", arguments=arguments or {}).to_definition(QueueOptions())
+        config, features = derive_options_without_policy(definition)
+        self.do(c.DeclareQueue(self.root, name, name, *structs.astuple(config), features, definition=definition))
 
     def configure(self, name, *, size=100_000, **features):
         self.do(c.ConfigureQueue(self.root, name, size, 3, 0, QueueFeatures(**features)))

@@ -10,6 +10,7 @@ DELIVERY_LIMIT: Final = "delivery_limit"
 DISCARDED: Final = "discarded"
 EXPIRED: Final = "expired"
 OVERFLOW: Final = "overflow"
+RECOVERED: Final = "recovered"  # The replay after a gap in the log has kept it; see `recovered.py`.
 DUE: Final = "due"  # No death: a message leaves its delayed exchange by the same rules, but gets no history.
 BY_CONSUMER: Final = (DELIVERY_LIMIT, DISCARDED)
 Route: TypeAlias = tuple[str, str]  # An exchange and a routing key.
@@ -40,9 +41,11 @@ class DeadLetterInfo(Stored, frozen=True):
     route: Route | None = None  # How it was last dead-lettered through an exchange, or None if it never was.
     has_copies: bool = False  # The keys in CC and BCC took part in that route.
     copied_to: tuple[str, ...] = ()  # The queues of its history that it had entered as such a dead letter.
+    holder: bytes = b""  # The consumer whose lease had expired, and whose ack may still come (L-6).
     fields_since: ClassVar = {
         **dict.fromkeys(("deaths", "route"), versions.DELIVERY_FEATURES),
         **dict.fromkeys(("has_copies", "copied_to"), versions.COPIES_TRAVEL_TOGETHER),
+        "holder": versions.LATE_ACKS_OF_DEAD_LETTERS,
     }
 
     def cc_routed_queues_including(self, queue: str) -> tuple[str, ...]:

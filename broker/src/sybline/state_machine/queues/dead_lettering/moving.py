@@ -73,7 +73,13 @@ def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, 
         has_copies = dead_letter_routes.is_routed_by_cc(queue, key)
     failures = span.failures, span.first_failed_ms, span.last_failed_ms
     copied_to = () if earlier is None else earlier.cc_routed_queues_including(queue.name)
-    return DeadLetterInfo(queue.name, reason, *failures, deaths, route, has_copies, copied_to)
+    holder = late_holder(state, span)
+    return DeadLetterInfo(queue.name, reason, *failures, deaths, route, has_copies, copied_to, holder)
+
+
+def late_holder(state: State, span: MessageRange) -> bytes:
+    """Return the consumer whose ack would still delete these dead letters, or b"" (L-6)."""
+    return span.holder if state.version >= versions.LATE_ACKS_OF_DEAD_LETTERS and not span.avoid_until_ms else b""
 
 
 def move_dead_letters(

@@ -141,7 +141,7 @@ def _plan_drop(state: State, queue: Queue, load: Load, over: int, over_bytes: in
     dropped = dropped_bytes = inspected = 0
     first_key = END
     inspected_max = _INSPECTED_MAX if state.version >= versions.DEFERRED_DROPS else None
-    for span in islice(_droppable_ranges(state, queue), inspected_max):
+    for span in islice(droppable_ranges(state, queue), inspected_max):
         first_key, inspected = min(first_key, span.key), inspected + 1
         count = _count_to_drop(queue, span, over - dropped, over_bytes - dropped_bytes)
         dropped, dropped_bytes = dropped + count, dropped_bytes + queue.body_bytes(span.key, count, span.size_bytes)
@@ -188,7 +188,7 @@ def _blocks_dead_letters_when_full(state: State, target: Queue) -> bool:
     return options.overflow == "reject"
 
 
-def _droppable_ranges(state: State, queue: Queue) -> Iterator[MessageRange]:
+def droppable_ranges(state: State, queue: Queue) -> Iterator[MessageRange]:
     """Yield the messages that overflow may drop: lowest priority first, then oldest first.
 
     These are the ready messages, and those blocked behind an earlier message of their ordering group. Before state
@@ -254,7 +254,7 @@ def _drop_excess(state: State, queue: Queue, over: int, over_bytes: int, budget:
     Work beyond `budget` is deferred to Tick commands.
     """
     used = 0
-    while (over > 0 or over_bytes > 0) and (span := next(_droppable_ranges(state, queue), None)) is not None:
+    while (over > 0 or over_bytes > 0) and (span := next(droppable_ranges(state, queue), None)) is not None:
         if used >= budget:
             owed = queue.surplus or PendingOverflowDrops(state.now_ms, 0, 0)
             queue.surplus = PendingOverflowDrops(
@@ -300,7 +300,7 @@ def _trim_to_limits(state: State, queue: Queue, last_key: int) -> None:
     over, over_bytes = _usage_above_limits(queue, *_outgoing_dead_letter_usage(state, queue))
     left = TRIMMED_PER_ENTRY_MAX
     while left and (over > 0 or over_bytes > 0) and state.dropped_ranges < DROPPED_PER_ENTRY_MAX:
-        span = next(_droppable_ranges(state, queue), None)
+        span = next(droppable_ranges(state, queue), None)
         if span is None or span.key > last_key:
             return
         span.count = min(_count_to_drop(queue, span, over, over_bytes), left, last_key + 1 - span.key)

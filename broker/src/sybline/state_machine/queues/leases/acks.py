@@ -2,8 +2,8 @@
 
 Each message is first classified: leased by the caller, requeued after the caller's lease expired, already handled by an
 earlier call, leased by another session, or unknown. The valid messages are processed, and the reply lists the others
-(B-4). A dead letter that still waits for room in its target is treated as already moved, so the reply to a late ack
-does not depend on how full the dead-letter queue is (L-6, D-4).
+(B-4). A late ack also deletes the dead letter that the caller's expired lease has made, whether that has moved or still
+waits for room in its target (L-6, D-4).
 """
 
 from bisect import bisect_right
@@ -26,7 +26,7 @@ from sybline.state_machine.dedup.retries import Outcome, outcome_key_prefix
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import error_budget, removal
-from sybline.state_machine.queues.dead_lettering import dead_letters
+from sybline.state_machine.queues.dead_lettering import dead_letters, failures
 from sybline.state_machine.queues.dead_lettering.deaths import DISCARDED
 from sybline.state_machine.queues.leases import late_acks, requeuing
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
@@ -35,6 +35,7 @@ from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AckFailure, AckResult, AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
+from sybline.util.ranges import join_ranges, subranges_not_in_set
 
 _Step: TypeAlias = Callable[[MessageRange], None]
 
@@ -42,7 +43,18 @@ _Step: TypeAlias = Callable[[MessageRange], None]
 class _AckClassifier:
     """Classifies the messages of a command by whether the consumer may ack, nack or reject them."""
 
-    __slots__ = ("_consumer", "_failed", "_named", "_queue", "_repeated", "_scope", "_state", "former", "leased")
+    __slots__ = (
+        "_consumer",
+        "_failed",
+        "_letters",
+        "_named",
+        "_queue",
+        "_repeated",
+        "_scope",
+        "_state",
+        "former",
+        "leased",
+    )
 
     def __init__(self, state: State, queue: Queue, consumer: bytes, outcome: Outcome) -> None:
         self._state = state
@@ -51,7 +63,8 @@ class _AckClassifier:
         self._scope = outcome_key_prefix(queue.number, outcome)
         self.leased: list[MessageRange] = []  # leased by the consumer
         self.former: list[MessageRange] = []  # requeued since the consumer's lease expired (L-6)
-        self._named: list[tuple[int, int]] = []  # positions and counts of both
+        self._named: list[tuple[int, int]] = []  # positions and counts of both, and of `_letters`
+        self._letters: list[late_acks.DeadLetter] = []
         self._repeated = 0  # Duplicates of the consumer's recent calls (G-4).
         self._failed: list[AckFailure] = []
 
@@ -89,6 +102,20 @@ class _AckClassifier:
             else:
                 self._failed.append(AckFailure(part.position, part.messages, reason))
 
+    def add_dead_letters(self) -> None:
+        """Accept the ack of messages that are missing because the consumer's expired lease has dead-lettered them."""
+        missing = [
+            PositionRange(each.position, each.count) for each in self._failed if each.reason is Reason.MESSAGE_NOT_FOUND
+        ]
+        self._letters = late_acks.find_dead_letters(self._state, self._queue, self._consumer, missing)
+        if found := join_ranges((each.position, each.position + 1) for each in self._letters):
+            self._named = sorted((*self._named, *((start, end - start) for start, end in found)))
+            self._failed = [
+                AckFailure(start, end - start, each.reason)
+                for each in self._failed
+                for start, end in subranges_not_in_set(found, each.position, each.position + each.count)
+            ]
+
     def decision(self, *, leased: _Step, former: _Step, is_final: bool = False) -> Decision:
         """Return a function that applies the ack, nack or reject, or just the reply if nothing changes.
 
@@ -113,12 +140,25 @@ class _AckClassifier:
                 if state.version < versions.DROPS_SPARE_LATE_NACKS:
                     queue.detach_range(span)
                 former(span)
+            if self._letters:
+                _delete_dead_letters(state, self._letters)
             if not is_final:
                 state.retries.remember(self._consumer, self._scope, self._named, state.now_ms)
             dead_letters.on_space_freed(state, queue)
             return reply
 
         return change
+
+
+def _delete_dead_letters(state: State, letters: list[late_acks.DeadLetter]) -> None:
+    for _, queue, key in letters:
+        span = next(queue.ranges(key, key + 1))
+        span.key, span.count = key, 1
+        removal.detach_in_any_state(state, queue, span)
+        removal.remove(state, queue, span, removal.ACKED)
+    for queue in dict.fromkeys(each.queue for each in letters):
+        dead_letters.retry_parked(state, queue)
+        dead_letters.on_space_freed(state, queue)
 
 
 def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
@@ -131,6 +171,7 @@ def decide_ack(state: State, meta: Meta, command: Ack) -> Decision:
         return partial(_ack_leased, state, queue, spans)
     settle = partial(removal.remove, state, queue, reason=removal.ACKED)
     classified = _classify(state, queue, command, Outcome.ACKED)
+    classified.add_dead_letters()
     return classified.decision(leased=settle, former=settle, is_final=command.is_final)
 
 
@@ -212,7 +253,7 @@ def decide_nack(state: State, meta: Meta, command: Nack) -> Decision:
     def fail(span: MessageRange) -> None:
         _keep_error(state, queue, span, command)
         withhold(span)
-        requeuing.handle_failed_attempt(state, queue, span, by_client=True, delay_ms=delay_ms(span))
+        requeuing.handle_failed_attempt(state, queue, span, nacker=command.caller, delay_ms=delay_ms(span))
 
     def requeue(span: MessageRange) -> None:
         _keep_error(state, queue, span, command)
@@ -242,14 +283,14 @@ def _decide_requeue_undelivered(state: State, command: Nack) -> Decision:
 
 
 def decide_reject(state: State, meta: Meta, command: Reject) -> Decision:
-    """Handle Reject, which dead-letters the messages, or drops them if there is no dead-letter queue (N-8)."""
+    """Handle Reject, which dead-letters the messages, or drops them if their queue keeps none (N-8, D-13)."""
     queue = _find_queue(state, command, Action.BATCH_ACK)
     if isinstance(queue, Rejected):
         return queue
 
     def discard(span: MessageRange) -> None:
         _keep_error(state, queue, span, command)
-        dead_letters.dead_letter_or_drop(state, queue, span, DISCARDED)
+        failures.give_up(state, queue, span, DISCARDED, command.caller)
 
     return _classify(state, queue, command, Outcome.DISCARDED).decision(leased=discard, former=discard)
 

@@ -77,7 +77,7 @@ def _release_suspects(state: State, queue: Queue, consumer: bytes, budget: int) 
         span.holder = b""
         if was_alone:
             error_budget.set_error(state, queue, span.key, 1, isolation.WORKER_LOST)
-            requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
+            requeuing.handle_failed_attempt(state, queue, span, batch_max=batch_max)
         else:
             requeuing.requeue(state, queue, span, batch_max=batch_max)
     return used
@@ -147,7 +147,7 @@ def _fail_unacked(
         if is_blameless:
             requeuing.requeue(state, queue, span)
         elif together == 1:
-            requeuing.handle_failed_attempt(state, queue, span, by_client=False, batch_max=batch_max)
+            requeuing.handle_failed_attempt(state, queue, span, batch_max=batch_max)
         else:
             requeuing.requeue(state, queue, span, batch_max=batch_max)
     return used, True

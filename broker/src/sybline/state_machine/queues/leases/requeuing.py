@@ -10,12 +10,13 @@ from typing import Final
 from msgspec import structs
 
 from sybline.state_machine import versions
+from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues import orphans, side_tables
 from sybline.state_machine.queues.dead_lettering.dead_letters import dead_letter, dead_letter_or_drop
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, EXPIRED
+from sybline.state_machine.queues.dead_lettering.failures import give_up
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.removal import remove
 from sybline.state_machine.queues.structures.ranges import ATTEMPTS_MAX, MessageRange
 from sybline.state_machine.queues.structures.states import DELAYED, READY
 from sybline.state_machine.state import State
@@ -41,7 +42,13 @@ def delivery_limit(state: State, queue: Queue) -> int | None:
 
 
 def handle_failed_attempt(
-    state: State, queue: Queue, span: MessageRange, *, by_client: bool, batch_max: int = 0, delay_ms: int = 0
+    state: State,
+    queue: Queue,
+    span: MessageRange,
+    *,
+    nacker: Caller | None = None,
+    batch_max: int = 0,
+    delay_ms: int = 0,
 ) -> None:
     """Count a failed attempt for messages whose lease ended, and requeue, dead-letter or drop them (N-3).
 
@@ -51,14 +58,17 @@ def handle_failed_attempt(
         state: The replicated state.
         queue: The queue of the messages.
         span: The messages.
-        by_client: The client sent a nack. Without a dead-letter queue, only a nack drops messages at the limit; an
-            expired lease or a lost consumer requeues them.
+        nacker: The consumer, if it sent a nack. Without a dead-letter target, only a nack ends the attempts; an
+            expired lease or a lost consumer requeues the messages.
         batch_max: The largest batch in which they are redelivered, or 0 for any.
         delay_ms: The delay before requeued messages are ready, or 0 for the queue's backoff.
     """
+    if state.gaps.replayed_term and nacker is None:  # After a gap in the log, a consumer may never have had them.
+        requeue(state, queue, span, batch_max=batch_max)
+        return
     queue.counters.returned += span.count
     span.clear_lease(batch_max)
-    if by_client and queue.suspects is not None:  # Their worker has survived them (N-11).
+    if nacker is not None and queue.suspects is not None:  # Their worker has survived them (N-11).
         queue.suspects.forget(span.key, span.end)
     span.failures = min(span.failures + 1, ATTEMPTS_MAX)
     span.last_failed_ms = state.now_ms
@@ -66,12 +76,11 @@ def handle_failed_attempt(
     limit = delivery_limit(state, queue)
     if limit is None or span.failures < limit:
         requeue_with_backoff(state, queue, span, delay_ms)
+    elif nacker is not None:
+        give_up(state, queue, span, DELIVERY_LIMIT, nacker)
     elif queue.has_dead_letter_target:
-        if not by_client:  # Only a single message fails in that way.
-            orphans.note_orphan(state, queue, span.key)
+        orphans.note_orphan(state, queue, span.key)  # Only a single message fails in that way.
         dead_letter(state, queue, span, DELIVERY_LIMIT)
-    elif by_client:
-        remove(state, queue, span, DELIVERY_LIMIT)
     else:
         queue.counters.over_limit += span.count
         requeue_with_backoff(state, queue, span)

@@ -167,15 +167,27 @@ def _subscribers(queue: Queue) -> Subscribers:
     return queue.subscribers
 
 
-def _end_subscription(state: State, consumer: bytes) -> None:
+def _end_subscription(state: State, consumer: bytes, *, is_member_lost: bool = False) -> None:
     queue = state.drop_subscription(consumer)
     queue.mark_dirty()
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
-    if not subscribers.line and (queue.options.auto_delete or _is_exclusive_to_subscription(queue)):
-        _delete_temporary_queue(state, queue, removal.QUEUE_DELETED)
-    elif not subscribers.line:
+    if subscribers.line:
+        return
+    if not (queue.options.auto_delete or _is_exclusive_to_subscription(queue)):
         restart_idle_timer(state, queue)
+    elif is_member_lost and _is_reply_queue(state, queue) and state.version >= versions.KEPT_REPLY_QUEUES:
+        # Its caller notices a silent member later than the cluster does, and Celery only in its next `get()`.
+        subscribers.idle_until_ms = state.now_ms + (queue.options.expires_ms or limits.REPLY_QUEUE_KEPT_MS)
+        state.timers.subscribers.arm(queue)
+    else:
+        _delete_temporary_queue(state, queue, removal.QUEUE_DELETED)
+
+
+def _is_reply_queue(state: State, queue: Queue) -> bool:
+    """Return whether only its own name leads to a queue. A subscriber's queue would fill up without its consumer."""
+    bindings = state.vhosts[queue.vhost].exchanges.bindings_to(queue.name, to_exchange=False)
+    return not bindings and queue.keys.keys() == {queue.name}
 
 
 def _delete_temporary_queue(state: State, queue: Queue, reason: str) -> None:
@@ -264,7 +276,7 @@ def expire_subscriptions_and_queues(state: State) -> None:
         consumers = sorted(state.subscribed_at.get(process, ()))
         if len(consumers) <= left and not state.sessions.connections_of(process):
             del state.subscribing[process]
-        left = _end_subscriptions(state, consumers, left)
+        left = _end_subscriptions(state, consumers, left, is_member_lost=True)
     while left > 0 and (queue := state.timers.subscribers.first_due(now_ms)) is not None:
         if _subscribers(queue).line:
             left = _end_subscriptions(state, _subscribers(queue).expired_consumers(now_ms), left)
@@ -293,11 +305,11 @@ def _is_in_use(state: State, queue: Queue) -> bool:
     return queue.has_dead_letter_target and (is_behind or queue.parked.messages > 0)
 
 
-def _end_subscriptions(state: State, consumers: list[bytes], budget: int) -> int:
+def _end_subscriptions(state: State, consumers: list[bytes], budget: int, *, is_member_lost: bool = False) -> int:
     """End subscriptions within the work limit, and return the remaining budget."""
     for consumer in consumers[:budget]:
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
-            _end_subscription(state, consumer)
+            _end_subscription(state, consumer, is_member_lost=is_member_lost)
     return max(0, budget - len(consumers))
 
 
