@@ -13,10 +13,6 @@ spec:
       secretName: s3
     schedule: "*/5 * * * *"
     verifySchedule: "0 5 * * 0"
-    keep: 12
-    keepHourly: 24
-    keepDaily: 14
-    maxAge: 30m
   bootstrap:
     from:
       ifNone: Empty                    # the first installation has nothing to restore

@@ -9,7 +9,7 @@ from typing import Final
 from sybline_operator.cluster.recovery_record import RECORD_KEY
 from sybline_operator.manifests.certificates import TLS_DIRECTORY
 from sybline_operator.manifests.configuration import ADMIN_DIRECTORY, SEED_KEY
-from sybline_operator.names import CLUSTER_LABEL, RECOVER_ANNOTATION, Names
+from sybline_operator.names import CLUSTER_LABEL, RECOVER_ANNOTATION, SERVED_ANNOTATION, Names
 from sybline_operator.planning.losses import TOO_FEW_VOTERS
 from sybline_operator.planning.observation import RecoveryRecord
 from tests.e2e import crash_backups, crash_resources
@@ -142,6 +142,16 @@ def keep_disks(life: Life) -> None:
     )
 
 
+def check_served_marks(life: Life) -> None:
+    """Check that the claims record the cluster that has served, which opens the Service of the next resource."""
+    uid = life.status()["clusterUid"]
+    wait_for(
+        "the claims are marked",
+        lambda: {each["metadata"].get("annotations", {}).get(SERVED_ANNOTATION) for each in _claims(life)} == {uid},
+        deadline_s=REACHED_S,
+    )
+
+
 def return_to_disks(life: Life) -> None:
     """Make the resource again over its disks, with a permission to found a cluster that was left behind."""
     life.uninstall()
@@ -219,7 +229,9 @@ def rotate(life: Life) -> None:
 
 
 WORKFLOWS: Final = (
-    Workflow("found", 0, 1, found, around("PermitFounding", "SetReplicas", "RecordFounding")),
+    Workflow(
+        "found", 0, 1, found, around("PermitFounding", "SetReplicas", "RecordFounding"), verify=check_served_marks
+    ),
     Workflow("found with TLS", 0, 1, found, around("CertificateIssued"), needs_tls=True),
     Workflow(
         "return to its disks", 1, 1, return_to_disks, around("WithdrawFounding"), on_one_passage=True, before=keep_disks

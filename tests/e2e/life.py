@@ -146,7 +146,7 @@ class Life:
             {
                 "apiVersion": "v1",
                 "kind": "Secret",
-                "metadata": {"name": secret},
+                "metadata": {"name": secret, "annotations": {"sybline.io/for-cluster": self.name}},
                 "stringData": {
                     "username": ADMIN,
                     "password": f"{ADMIN_PASSWORD}\n",

@@ -1,8 +1,8 @@
 """A cluster moves to another namespace under a Celery load, as docs/operations/move.md describes.
 
 `make test SUITE=e2e-move` runs this.
-The worker and the sender run on this machine, and keep trying the old cluster until it has hibernated. With `--long`,
-the clusters have three members, and a node first dies with the pod of a scheduled backup.
+The worker and the sender run on this machine, use TLS, and keep trying the old cluster until it has hibernated.
+With `--long`, the clusters have three members, and a node first dies with the pod of a scheduled backup.
 """
 
 import argparse
@@ -22,7 +22,7 @@ from typing import Final
 import sybline
 from charts.generate import VERSION
 from sybline.addresses import format_amqp_url
-from sybline.client.connections.access import Access
+from sybline.client.connections.access import Access, Certificates
 from tests.e2e.backup_store import SECRET, BackupStore, backup_store
 from tests.e2e.chosen import use_or_exit
 from tests.e2e.installation import create_namespace, install_operator
@@ -41,6 +41,7 @@ from celery import Celery
 import sybline.celery
 
 app = Celery("tasks", broker=os.environ["BROKER"])
+app.conf.broker_use_ssl = {"ca_certs": "ca.crt", "server_hostname": os.environ["HOST"]}
 sybline.celery.setup(app)
 app.conf.update(worker_enable_remote_control=False, worker_prefetch_multiplier=1, broker_connection_max_retries=None)
 
@@ -81,12 +82,14 @@ class Application:
 
     @contextmanager
     def running(self, life: Life, arguments: tuple[str, ...]) -> Iterator[None]:
-        url = format_amqp_url(life.addresses("amqp")[0], ADMIN, ADMIN_PASSWORD, has_tls=False)
+        url = format_amqp_url(life.addresses("amqp")[0], ADMIN, ADMIN_PASSWORD, has_tls=True)
+        trust = life.trust()
+        (self.directory / "ca.crt").write_bytes(trust.ca)
         with (self.directory / "log").open("a") as log:
             process = subprocess.Popen(
                 [sys.executable, *arguments],
                 cwd=self.directory,
-                env={"BROKER": url, "C_FORCE_ROOT": "1"},
+                env={"BROKER": url, "HOST": trust.host, "C_FORCE_ROOT": "1"},
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -144,11 +147,32 @@ def lose_node_of_backup(life: Life) -> None:
     life.settle(3)
 
 
+def begin_under_quota(old: Life, application: Application) -> None:
+    """Ask for the move while no Job may be created. It stalls, and the clients notice nothing."""
+    kube, pods = old.kube, old.uids()
+    quota = {"metadata": {"name": "jobs"}, "spec": {"hard": {"count/jobs.batch": "0"}}}
+    old.patch({"backup": {"schedule": None}})
+    wait_for(
+        "no backup runs",
+        lambda: not any(each["status"].get("active") for each in kube.list("job")),
+        deadline_s=SETTLED_S,
+    )
+    kube.apply({"apiVersion": "v1", "kind": "ResourceQuota", **quota})
+    wait_for("the quota applies", lambda: "used" in kube.get("quota", "jobs").get("status", {}), deadline_s=SETTLED_S)
+    old.patch({"hibernate": True, "backup": {"final": True}})
+    wait_for("it stalls", lambda: reason_in(old.status(), "Stalled") == "BackupFailed", deadline_s=SETTLED_S)
+    sent = len(application.noted("confirmed"))
+    wait_for("jobs are sent", lambda: len(application.noted("confirmed")) >= sent + 5, deadline_s=SETTLED_S)
+    assert (old.condition("Available"), old.uids()) == ("True", pods)
+    assert "exceeded quota" in old.status()["phase"]
+    kube.kubectl("delete", "quota", "jobs")
+    old.patch({"backup": {"schedule": "@yearly"}})
+
+
 def move(old: Life, new: Life, store: BackupStore, application: Application, replicas: int) -> None:
     with application.running(old, WORKER), application.running(old, SENDER):
         wait_for("jobs run", lambda: len(application.noted("started")) >= 20, deadline_s=SETTLED_S)
-        old.patch({"hibernate": True, "backup": {"final": True}})
-        old.kube.kubectl("wait", "--for=condition=Hibernated=false", f"syb/{old.name}")
+        begin_under_quota(old, application)
         wait_for(
             lambda: f"it hibernates; it says: {old.status()['phase']}",
             lambda: old.condition("Hibernated") == "True",
@@ -166,7 +190,10 @@ def move(old: Life, new: Life, store: BackupStore, application: Application, rep
             lambda: confirmed <= set(application.noted("started")),
             deadline_s=SETTLED_S,
         )
-        access = Access(tuple(new.addresses()), ADMIN, ADMIN_PASSWORD)
+        trust = new.trust()
+        access = Access(
+            tuple(new.addresses()), ADMIN, ADMIN_PASSWORD, tls=Certificates(trust.ca, server_name=trust.host)
+        )
         with sybline.Broker(access).blocking() as broker:
             wait_for("no job is left", lambda: not count_messages(broker, "celery"), deadline_s=SETTLED_S)
             dead_letters = count_messages(broker, "celery-dlq")
@@ -201,7 +228,7 @@ def main() -> int:
     is_long = parser.parse_args().long
     use_or_exit()
     image, replicas = os.environ.get("SYBLINE_E2E_IMAGE", f"sybline:{VERSION}"), 3 if is_long else 1
-    old, new = (Life(Kube(f"sybline-{each}-{secrets.token_hex(3)}"), image, tls=False) for each in ("old", "new"))
+    old, new = (Life(Kube(f"sybline-{each}-{secrets.token_hex(3)}"), image, tls=True) for each in ("old", "new"))
     with ExitStack() as stack:
         try:
             store = stack.enter_context(backup_store(old.kube))

@@ -122,9 +122,25 @@ def test_unowned_service_with_a_conflicting_name_causes_no_repeated_writes(api: 
     api.create({**service, "metadata": where})
     api.apply(cluster(names, image=IMAGE))
     settled(api, names)
-    assert told(api, names)["SpecValid"]["status"] == "False"
+    assert told(api, names)["Stalled"]["reason"] == "ForeignObject"
+    assert api.get("v1", "Secret", names.namespace, names.admin_secret) is None
     hours = [f"2026-01-02T{hour:02}:00:00Z" for hour in range(3)]
     assert_steady_state(api, names, hours, writes=len(hours))  # Time alone only refreshes status.observedAt.
+
+
+def test_an_applications_secret_is_used_only_once_it_is_marked_for_the_cluster(
+    api: KubernetesApi, names: Names
+) -> None:
+    where, login = {"name": names.admin_secret, "namespace": names.namespace}, {"username": "a", "password": "b"}
+    api.create({"apiVersion": "v1", "kind": "Secret", "metadata": where, "stringData": login})
+    api.apply(cluster(names, image=IMAGE))
+    settled(api, names)
+    workload = ("apps/v1", "StatefulSet", names.namespace, names.stateful_set)
+    stalled = told(api, names)["Stalled"]
+    assert (stalled["reason"], api.get(*workload)) == ("ForeignObject", None)
+    run(stalled["message"].split("`")[1].split())
+    settled(api, names)
+    assert api.get(*workload) is not None
 
 
 def assert_steady_state(api: KubernetesApi, names: Names, times: list[str], *, writes: int) -> None:

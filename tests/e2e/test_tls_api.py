@@ -126,7 +126,7 @@ def test_unowned_tls_secret_is_neither_used_nor_overwritten(world: World) -> Non
     world.apply()
     for _ in range(3):
         found = world.ready(world.look())
-    assert (found["status"], found["reason"]) == ("False", "CertificateRefused")
+    assert (found["status"], found["reason"]) == ("False", "ForeignObject")
     assert f"the Secret {world.names.tls_secret} exists already" in found["message"]
     assert world.secret(world.names.tls_secret) == theirs
     world.api.delete("v1", "Secret", world.names.namespace, world.names.tls_secret)

@@ -41,22 +41,13 @@ class EventRecorder:
 
     def record_blocking_conditions(self, facts: Iterable[Condition]) -> None:
         """Emit a warning event, metric and log line for each blocking reason that is new in the conditions."""
-        reported = {condition["reason"] for condition in self._conditions_before}
+        reported = {condition["reason"] for condition in self._body.get("status", {}).get("conditions", [])}
         for fact in facts:
             if fact.reason in REFUSALS and fact.reason not in reported:
                 reported.add(fact.reason)
                 self._log.warning("refused", step=fact.reason, reason=fact.message)
                 self._metrics.refusals.labels(fact.reason).inc()
                 self.record_event("Warning", fact.reason, fact.message)
-
-    def record_remark(self, reason: str, text: str) -> None:
-        """Emit a normal event for a part of a condition's message, if that part is new."""
-        if text and not any(text in each.get("message", "") for each in self._conditions_before):
-            self.record_event("Normal", reason, text)
-
-    @property
-    def _conditions_before(self) -> list[Json]:
-        return list(self._body.get("status", {}).get("conditions", []))
 
     def record_event(self, kind: str, reason: str, text: str) -> None:
         """Write an event about the resource; `kind` is Normal or Warning."""

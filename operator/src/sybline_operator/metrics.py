@@ -29,7 +29,7 @@ _BACKUP_GAUGES: Final = {
     "age_seconds": "Seconds since the last successful backup or, without one, since spec.backup was set",
     "max_age_seconds": "The value of spec.backup.maxAge, for a cluster with a schedule",
     "bytes": "Size of the last successful backup",
-    "failing": "1 if the last backup failed or the next one cannot start, otherwise 0",
+    "failing": "1 if the last backup failed, the next one cannot start or two were missed, otherwise 0",
     "verified_timestamp_seconds": "When the last verification ended, as Unix time, if it succeeded",
     "verification_failing": "1 if the last verification failed or the next one cannot start, otherwise 0",
 }
@@ -150,17 +150,20 @@ class _ClusterStatusCollector(Collector):
 def _backup_values(status: Mapping[str, Any]) -> dict[str, float | None]:
     backup = status["backup"]
     success = backup.get("lastSuccess") or {}
-    verified, reasons = backup.get("lastVerification") or {}, {each["reason"] for each in status.get("conditions", ())}
+    verified = backup.get("lastVerification") or {}
+    reasons = {each["type"]: each["reason"] for each in status.get("conditions", ())}
     counted_from = datetime.fromisoformat(success.get("time") or backup["since"])
-    is_asleep = "Hibernated" in reasons
+    is_asleep = "Hibernated" in reasons.values()
     return {
         "last_success_timestamp_seconds": counted_from.timestamp() if success else None,
         "age_seconds": (datetime.now(UTC) - counted_from).total_seconds(),  # noqa: TID251 - the time of the scrape
         "max_age_seconds": None if is_asleep else backup.get("maxAgeSeconds"),
         "bytes": success.get("bytes"),
-        "failing": "BackupFailed" in reasons or "BackupsMissed" in reasons,
+        "failing": reasons.get("BackedUp") in ("BackupFailed", "BackupsMissed", "ForeignObject")
+        or "BackupFailed" in reasons.values(),
         "verified_timestamp_seconds": datetime.fromisoformat(verified["finishedAt"]).timestamp()
         if verified.get("id")
         else None,
-        "verification_failing": "VerificationFailed" in reasons and not is_asleep,
+        "verification_failing": reasons.get("BackupVerified") in ("VerificationFailed", "ForeignObject")
+        and not is_asleep,
     }

@@ -21,13 +21,16 @@ from sybline_operator.cluster.common_metadata import common_metadata_writes
 from sybline_operator.cluster.console import POLLED_REASONS, console_condition, reconcile_console
 from sybline_operator.cluster.execute import execute_step, repair_stateful_set
 from sybline_operator.cluster.final_backup import FinalBackup
+from sybline_operator.cluster.foreign_objects import find_foreign_objects
 from sybline_operator.cluster.given_definitions import DefinitionsFileCheck, read_definitions
 from sybline_operator.cluster.given_secrets import find_secret_problems
 from sybline_operator.cluster.idempotent_apply import (
+    ForeignObjectError,
     apply_if_changed,
     delete_if_owned,
     is_rejection,
     protect_from_pruning,
+    rejection_condition,
     try_write,
 )
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
@@ -45,7 +48,7 @@ from sybline_operator.manifests.template_summary import read_template_summary, s
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import APPROVE_ANNOTATION, GROUP, HTTP_PORT, KIND, RECOVER_ANNOTATION, VERSION, Names
 from sybline_operator.planning.decision import Goal, Plan
-from sybline_operator.planning.disks import pvc_owner_patches
+from sybline_operator.planning.disks import pvc_owner_patches, pvc_served_patches
 from sybline_operator.planning.losses import may_accept_clients, pdb_min_available
 from sybline_operator.planning.missing_secrets import await_secrets, describe_lost_secret
 from sybline_operator.planning.observation import ObservedCluster
@@ -71,11 +74,12 @@ from sybline_operator.status import (
     Condition,
     build_cluster_status,
     has_changed,
+    list_remarks,
     merge_conditions,
     ready_condition,
     refresh_in_s,
     stalled_condition,
-    with_memory_warning,
+    with_problems,
     with_unready_reason,
 )
 from sybline_operator.tls.reconciler import CertificateReconciler, Report
@@ -174,7 +178,10 @@ class _Reconcile:
         self._certain = {Refusal.SPEC_REFUSED} if refused or (definitions.digest and definitions.problems) else set()
         self._certain.add(Refusal.LOGIN_REFUSED)  # Unless a reset or the administrator's Secret is awaited.
         self._refused = refused
-        self._may_act = not wanted.spec.paused and not refused
+        # Once the cluster runs, a foreign object holds up only what needs it.
+        is_new = not body.get("status", {}).get("clusterUid")
+        self._foreign = "; ".join(find_foreign_objects(context.api, wanted)) if is_new else ""
+        self._may_act = not (wanted.spec.paused or refused or self._foreign)
         self._api = context.api
         self._now = datetime.fromisoformat(context.now())
         self._body = body
@@ -198,13 +205,12 @@ class _Reconcile:
             self._context.follow((names.namespace, names.cluster), members)
             if not self._resource_still_exists(as_read=True):
                 return limits.REQUEUE_S
-            outcome = self._act(seen, admin)
+            outcome = self._act(replace(seen, foreign_object=self._foreign or seen.foreign_object), admin)
         if not self._resource_still_exists():  # the step may have taken seconds
             return limits.REQUEUE_S
         report = certificates.finish(outcome.seen)
         status, facts = self._build_status(outcome, report)
         backups = self._reconcile_backups(outcome.seen, facts)
-        self._recorder.record_remark(Refusal.BACKUPS_MISSED, backups.missed)
         self._complete_status(status, facts, outcome, backups)
         refresh_s = self._write_status(status, facts)
         return _choose_delay_s(outcome, facts, report, backups, refresh_s)
@@ -227,6 +233,8 @@ class _Reconcile:
         plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
         if self._may_act:
             plan = self._final.explain(self._restore(plan, seen))
+            if self._final.is_failing:
+                self._certain.add(Refusal.BACKUP_FAILED)
         return _Outcome(seen, goal, pending, plan, children, *self._execute_step(plan, admin, seen))
 
     def _build_status(self, outcome: _Outcome, certificates: Report) -> tuple[Json, list[Condition]]:
@@ -257,23 +265,29 @@ class _Reconcile:
         if backups.invalid:
             invalid.append(backups.invalid)
         if invalid:
-            earlier = [fact.message for fact in outcome.children if fact.type == "SpecValid"]
-            facts.append(_invalid_spec_condition(earlier + invalid))
+            earlier = [fact for fact in outcome.children if fact.type == "SpecValid"]
+            facts.append(_invalid_spec_condition(invalid, *earlier))
             self._certain.add(Refusal.SPEC_REFUSED)
         ready = ready_condition(facts)
         facts += [ready, stalled_condition(facts, certain=self._certain)]
         if outcome.plan.step is None and self._may_act:
             status["phase"] = with_unready_reason(status["phase"], ready, is_done=outcome.plan.is_done)
-        status["phase"] = with_memory_warning(status["phase"], facts)
+        remarks = list_remarks(outcome.seen, outcome.plan, backups.warning)
+        status["phase"] = with_problems(status["phase"], facts, remarks)
 
     def _advance_final_backup(self, seen: ObservedCluster) -> None:
         self._final.advance(self._as_rolled_out(seen), seen)
-        if self._final.shuts_out_clients:  # The console stays stopped too, whatever the spec says by now.
-            self._wanted = replace(self._wanted, spec=self._wanted.spec.model_copy(update={"hibernate": True}))
+        if self._final.shuts_out_clients or self._final.is_preparing:  # The console follows, whatever the spec says.
+            spec = self._wanted.spec.model_copy(update={"hibernate": self._final.shuts_out_clients})
+            self._wanted = replace(self._wanted, spec=spec)
 
     def _reset_admin(self, seen: ObservedCluster) -> ObservedCluster:
         reset = AdminReset(self._api, self._wanted, record=self._patch_status_early, notify=self._recorder.record_event)
-        if resetting := reset.advance(self._body, seen):
+        try:
+            resetting = reset.advance(self._body, seen)
+        except ForeignObjectError as error:
+            return replace(seen, locked_out=seen.locked_out and f"the password is not reset: {error}")
+        if resetting:
             self._certain.discard(Refusal.LOGIN_REFUSED)
             return replace(seen, locked_out=resetting)
         return seen
@@ -335,7 +349,7 @@ class _Reconcile:
             self._recorder,
             now=self._now,
             before=self._body.get("status", {}).get("tls", {}),
-            may_write=not spec.paused and spec is not _UNKNOWN,
+            may_write=not (spec.paused or self._foreign) and spec is not _UNKNOWN,
         )
 
     def _goal(self, seen: ObservedCluster) -> tuple[Goal, PendingRestart | None]:
@@ -491,14 +505,16 @@ class _Reconcile:
 
         `missing` holds the error messages about missing or invalid Secrets and definitions.
         """
-        is_open = may_accept_clients(self._wanted.spec.replicas, seen) and not self._final.shuts_out_clients
-        errors = apply_services(self._api, self._wanted, is_open=is_open)
+        has_served = may_accept_clients(self._wanted.spec.replicas, seen)
+        errors = apply_services(self._api, self._wanted, is_open=has_served and not self._final.shuts_out_clients)
         errors += self._apply_objects(seen)
-        if any(error.status == HTTPStatus.UNPROCESSABLE_ENTITY for error in errors):
-            self._certain.add(Refusal.SPEC_REFUSED)
+        if has_served:
+            errors += filter(None, map(try_write, self._pvc_writes(pvc_served_patches(seen))))
         self._unwritten = "; ".join(str(error) for error in errors if not is_rejection(error))
-        refused = [*missing, *(str(error) for error in errors if is_rejection(error))]
-        wrong = [_invalid_spec_condition(refused)] if refused else []
+        rejected = [
+            rejection_condition("SpecValid", Refusal.SPEC_REFUSED, each) for each in errors if is_rejection(each)
+        ]
+        wrong = [_invalid_spec_condition(missing, *rejected)] if missing or rejected else []
         console = reconcile_console(self._api, self._as_rolled_out(seen), self._context.now())
         return [*wrong, reconcile_pod_monitor(self._api, self._wanted, seen), console]
 
@@ -517,15 +533,16 @@ class _Reconcile:
             writes.append(partial(delete_if_owned, api, wanted, *disruption.BUDGET, wanted.names.disruption_budget))
         if not policy.enabled:
             writes.append(partial(delete_if_owned, api, wanted, *network.POLICY, wanted.names.network_policy))
-        writes += self._pvc_owner_writes(seen)  # first, because they fail if a claim has changed since it was read
+        # These go first, because they fail if a claim has changed since it was read.
+        writes += self._pvc_writes(pvc_owner_patches(wanted, seen))
         writes += common_metadata_writes(api, wanted)
         writes += [partial(protect_from_pruning, api, wanted.names, secret) for secret in wanted.names.retained_secrets]
         writes.append(partial(repair_stateful_set, api, wanted, seen, template=self._template))
         return filter(None, map(try_write, writes))
 
-    def _pvc_owner_writes(self, seen: ObservedCluster) -> list[Callable[[], object]]:
+    def _pvc_writes(self, patches: Iterable[tuple[str, Json]]) -> list[Callable[[], object]]:
         patch = partial(self._api.patch, "v1", "PersistentVolumeClaim", self._wanted.names.namespace)
-        return [partial(patch, claim, body) for claim, body in pvc_owner_patches(self._wanted, seen)]
+        return [partial(patch, claim, body) for claim, body in patches]
 
     def _child_conditions_while_suspended(self, seen: ObservedCluster) -> list[Condition]:
         """Return the conditions about the objects of a cluster that is paused or has an invalid spec."""
@@ -537,14 +554,18 @@ class _Reconcile:
     def _orphan_retained_pvcs(self, seen: ObservedCluster) -> list[Condition]:
         """Remove the PVCs' owner references if the spec retains volumes, even if the rest of it is invalid."""
         spec = self._wanted.spec
-        if spec.paused or spec is _UNKNOWN or spec.storage.retention.on_delete == "Delete":
+        if spec.paused or spec is _UNKNOWN or seen.foreign_object or spec.storage.retention.on_delete == "Delete":
             return []
-        refused = [str(error) for error in map(try_write, self._pvc_owner_writes(seen)) if error]
+        writes = self._pvc_writes(pvc_owner_patches(self._wanted, seen))
+        refused = [str(error) for error in map(try_write, writes) if error]
         return [_invalid_spec_condition([self._refused, *refused])] if refused else []
 
 
-def _invalid_spec_condition(why: Iterable[str]) -> Condition:
-    return Condition("SpecValid", False, Refusal.SPEC_REFUSED, "; ".join(why))
+def _invalid_spec_condition(why: Iterable[str], *others: Condition) -> Condition:
+    """Return the condition SpecValid, which sums up these messages and `others`."""
+    parts = [Condition("SpecValid", False, Refusal.SPEC_REFUSED, text) for text in why]
+    parts += [part for each in others for part in each.parts or (each,)]
+    return Condition("SpecValid", False, parts[0].reason, "; ".join(each.message for each in parts), parts=tuple(parts))
 
 
 def _choose_delay_s(

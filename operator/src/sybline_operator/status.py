@@ -19,7 +19,7 @@ from sybline_operator.planning import recovery
 from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.hibernation import is_stopped
 from sybline_operator.planning.losses import TOO_FEW_VOTERS, majority, may_accept_clients, tolerance
-from sybline_operator.planning.memory import find_memory_warning
+from sybline_operator.planning.memory import find_memory_warning, is_too_low
 from sybline_operator.planning.observation import (
     ObservedCluster,
     ObservedIntegrity,
@@ -56,6 +56,16 @@ CONDITIONS: Final = (
     "Hibernated",
     "Stalled",
 )
+# What the STATUS column puts before a message that may not name its subject.
+_SUBJECTS: Final = {"BackedUp": "backups: ", "BackupVerified": "backup verification: ", "Console": "console: "}
+# The phase covers these: it counts the members that serve, and mentions a pending restart.
+_IN_PHASE: Final = {
+    TOO_FEW_VOTERS,
+    DegradedReason.FEWER_VOTERS,
+    DegradedReason.PODS_MISSING,
+    DegradedReason.MEMBERS_UNFIT,
+    Refusal.RESTART_WAITS,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +76,8 @@ class Condition:
     is_true: bool
     reason: str
     message: str = ""
+    needs_user: bool = False  # Problems with this reason may pass by themselves, but this one will not.
+    parts: tuple[Condition, ...] = ()  # The problems that it sums up, if there may be several.
 
 
 def build_cluster_status(
@@ -182,23 +194,35 @@ def _list_causes(reported: Mapping[str, Condition]) -> list[Condition]:
     return sorted(amiss, key=_root_cause_sort_key)
 
 
+def list_problems(facts: list[Condition]) -> list[Condition]:
+    """Return every problem in the conditions, first those that keep the cluster from being ready.
+
+    A problem is a reason with a remedy. Both Stalled and the STATUS column are made from this list.
+    """
+    reported = {fact.type: fact for fact in facts if fact.type not in ("Ready", "Stalled")}
+    ordered = dict.fromkeys([*_list_causes(reported), *reported.values()])
+    parts = (part for fact in ordered for part in fact.parts or (fact,))
+    return [part for part in parts if part.reason in NEXT_STEP or part.reason in AWAITED]
+
+
 def stalled_condition(facts: list[Condition], *, certain: Collection[str] = ()) -> Condition:
     """Return the condition Stalled, which kstatus treats as a failure. It names the next step, or what is awaited.
 
-    A reason that is in both tables of `remedies` stalls only if it is in `certain`. For example, an invalid spec does,
-    but a missing Secret may still appear.
+    A reason that is in both tables of `remedies` stalls only with `needs_user`, or if it is in `certain`. For example,
+    an invalid spec does, but a missing Secret may still appear.
     """
-    reported = {fact.type: fact for fact in facts}
+    reported, problems = {fact.type: fact for fact in facts}, list_problems(facts)
     progress = reported["Progressing"]
     is_working = progress.is_true and progress.reason not in REFUSALS and not reported["Paused"].is_true
-    for cause in _list_causes(reported):
+    for cause in problems:
         if cause.type == "Degraded" and is_working:
             continue  # The operator's steps may end it.
-        if cause.reason in certain or (cause.reason in NEXT_STEP and cause.reason not in AWAITED):
-            advice = f". Next step: {NEXT_STEP.get(cause.reason, NEXT_STEP[Refusal.SPEC_REFUSED])}"
+        if cause.needs_user or cause.reason in certain or cause.reason not in AWAITED:
+            advice = f". Next step: {NEXT_STEP[cause.reason]}"
             room = limits.STATUS_TEXT_CHARACTERS_MAX - len(advice)
-            return Condition("Stalled", True, cause.reason, cause.message[:room].rstrip(".") + advice)
-    awaited = "; ".join(dict.fromkeys(AWAITED[fact.reason] for fact in reported.values() if fact.reason in AWAITED))
+            text = "; ".join(dict.fromkeys(each.message for each in problems if each.reason == cause.reason))
+            return Condition("Stalled", True, cause.reason, text[:room].rstrip(".") + advice)
+    awaited = "; ".join(dict.fromkeys(AWAITED[each.reason] for each in problems if each.reason in AWAITED))
     return Condition("Stalled", False, "NotStalled", awaited and f"waiting for {awaited}")
 
 
@@ -233,10 +257,31 @@ def with_unready_reason(phase: str, ready: Condition, *, is_done: bool = True) -
     return _truncate(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _root_cause_sort_key(ready) == 0 else phase
 
 
-def with_memory_warning(phase: str, facts: list[Condition]) -> str:
-    """Append any memory warning to `phase`, the STATUS column. The warning does not affect the Ready condition."""
-    warnings = [fact.message for fact in facts if fact.type == "MemorySufficient" and not fact.is_true]
-    return _truncate("; ".join([phase, *warnings]))
+def list_remarks(seen: ObservedCluster, plan: Plan, backup_warning: str) -> list[str]:
+    """Return the warnings that have no condition. Each may end by itself, or is what the spec asks for."""
+    remarks = {}
+    if (membership := seen.membership) is not None:
+        is_rolled_out = plan.is_done and plan.refusal is not Refusal.RESTART_WAITS
+        remarks["the upgrade is held back"] = membership.state_version_held_back_because if is_rolled_out else ""
+        remarks["clocks differ"] = membership.clock_warning
+    remarks["the last backup warns"] = backup_warning
+    return [f"{subject}: {text}" for subject, text in remarks.items() if text]
+
+
+def with_problems(phase: str, facts: list[Condition], remarks: Collection[str] = ()) -> str:
+    """Append to `phase`, the STATUS column, each problem that it lacks, and `remarks`.
+
+    If there is too little room, the longest texts are cut, so that none is pushed out.
+    """
+    texts = [phase]
+    for problem in list_problems(facts):
+        if problem.reason not in _IN_PHASE and not any(problem.message in text for text in texts):
+            texts.append(_SUBJECTS.get(problem.type, "") + problem.message)
+    texts += remarks
+    for width in range(limits.STATUS_TEXT_CHARACTERS_MAX, 0, -1):
+        if len(joined := "; ".join(text[:width] for text in texts)) <= limits.STATUS_TEXT_CHARACTERS_MAX:
+            break
+    return joined
 
 
 def refresh_in_s(status: Mapping[str, Any], now: str) -> float:
@@ -311,6 +356,8 @@ def _conditions(
 def _spec_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     if goal.spec_refused:
         return Condition("SpecValid", False, Refusal.SPEC_REFUSED, goal.spec_refused)
+    if seen.foreign_object:
+        return Condition("SpecValid", False, Refusal.FOREIGN_OBJECT, seen.foreign_object)
     leader = seen.statuses.get(seen.leader)  # The leader's settings and definitions are the effective ones.
     return Condition("SpecValid", True, "Accepted", "" if leader is None else "; ".join(leader.settings_outweighed))
 
@@ -350,11 +397,11 @@ def _recovery_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     """Return the Recovery condition: quorum recovery is running, was rejected, can be requested, or is not needed."""
     if seen.recovery.record is not None:
         return Condition("Recovery", True, "UnderWay", f"as requested: {seen.recovery.record.request}")
-    wrong = recovery.why_rejected(goal.recovery, seen)
-    if wrong:
-        return Condition("Recovery", False, Refusal.RECOVERY_REFUSED, wrong)
     loss = recovery.assess_quorum_loss(seen)
     is_offered = loss is not None and loss.is_offered
+    if wrong := recovery.why_rejected(goal.recovery, seen):
+        needs_user = loss is None or is_offered or seen.recovery.is_unreadable
+        return Condition("Recovery", False, Refusal.RECOVERY_REFUSED, wrong, needs_user)
     return Condition("Recovery", False, "Offered" if is_offered else "NotNeeded")
 
 
@@ -362,12 +409,15 @@ def _memory_condition(seen: ObservedCluster, goal: Goal) -> Condition:
     trouble = find_memory_warning(seen, goal.memory_limit)
     if trouble is None:
         return Condition("MemorySufficient", True, "NoWarning")
-    return Condition("MemorySufficient", False, trouble.reason, trouble.text)
+    stays = is_too_low(goal.memory_limit) or all(pod.template == goal.template_hash for pod in seen.pods)
+    needs_user = trouble.reason is Refusal.MEMORY_LIMIT_LOW and stays
+    return Condition("MemorySufficient", False, trouble.reason, trouble.text, needs_user)
 
 
 def _degraded_condition(found: list[ClusterProblem]) -> Condition:
     reason = found[0].reason if found else DegradedReason.ALL_FIT
-    return Condition("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found))
+    parts = tuple(Condition("Degraded", True, trouble.reason, trouble.text) for trouble in found)
+    return Condition("Degraded", bool(found), reason, "; ".join(trouble.text for trouble in found), parts=parts)
 
 
 def _progressing_reason(plan: Plan, *, has_failed: bool) -> str:

@@ -5,6 +5,7 @@ import json
 from typing import Final
 
 from sybline.v1 import mq_pb2
+from sybline_operator.manifests.network import selects_members
 from tests.e2e.installation import RELEASE, delete_namespace
 from tests.e2e.kube import wait_for
 from tests.e2e.life import SETTLED_S, Life, Scenario
@@ -73,6 +74,7 @@ def _give_port(life: Life, port: int) -> bool:
     [owner], (grpc, *others) = service["metadata"]["ownerReferences"], service["spec"]["ports"]
     if owner["uid"] != life.body()["metadata"]["uid"]:
         return False
+    assert selects_members(service), "workers could not reconnect before their leases expire"
     others = [{**each, "nodePort": grpc["nodePort"]} if each["nodePort"] == port else each for each in others]
     ports = json.dumps({"spec": {"ports": [{**grpc, "nodePort": port}, *others]}})
     life.kube.kubectl("patch", "service", life.name, "--type=merge", "-p", ports)

@@ -166,7 +166,7 @@ def _scrape(there: Life) -> None:
 
 def _check(there: Life, spec: Json) -> None:
     asked = spec.get("monitoring", {}).get("podMonitor", False)
-    assert reason_in(there.status(), "Monitored") == ("NotScraped" if asked else "NotAsked")
+    assert reason_in(there.status(), "Monitored") in (("NotScraped", "ScrapesMissed") if asked else ("NotAsked",))
     if asked:
         _scrape(there)
     assert there.condition("TLSReady") == ("True" if there.tls else "False")

@@ -59,6 +59,16 @@ def settle(kube: Kube) -> int:
     raise AssertionError(f"it never rests: {kube.asked[before:]}")
 
 
+def recreate(kube: Kube) -> None:
+    """Delete the resource with the objects that it owns, and apply it again."""
+    about = kube.objects[CLUSTER]["metadata"]
+    for path, body in [*kube.objects.items()]:
+        if any(each["uid"] == about["uid"] for each in body["metadata"].get("ownerReferences", ())):
+            del kube.objects[path]
+    about["uid"] += "-again"
+    kube.objects[CLUSTER]["status"] = {}
+
+
 def add_claim(kube: Kube, *owners: Json) -> None:
     """Store the claim of the first pod, as the StatefulSet makes it."""
     kube.objects[CLAIM] = {

@@ -86,6 +86,26 @@ def test_abandoned_restore_deletes_its_job_and_partly_restored_volume(kube: Kube
     assert {CLAIM, RESTORE, SEED} & kube.objects.keys() == {SEED}
 
 
+@pytest.mark.parametrize(
+    ("given", "flags"),
+    [
+        ({}, "--keep=14 --keep-for=1d --keep-daily=14"),
+        ({"keep": 14}, "--keep=14 --keep-for=1d --keep-daily=14"),  # as the API server stores it
+        ({"keep": 50, "keepDaily": 30}, "--keep=50 --keep-for=1d --keep-daily=30"),
+        ({"keepFor": "2h"}, "--keep=14 --keep-for=2h --keep-daily=14"),
+        ({"keep": 3, "keepHourly": 24}, "--keep=3 --keep-hourly=24"),
+    ],
+)
+def test_retention_keeps_a_day_of_all_backups_and_two_weeks_of_daily_ones_unless_fewer_are_asked_for(
+    given: dict[str, object], flags: str
+) -> None:
+    desired = wanted(backup={**BACKUP, **given})
+    [container] = backup.cron_job(desired, desired.spec.backup)["spec"]["jobTemplate"]["spec"]["template"]["spec"][
+        "containers"
+    ]
+    assert " ".join(each for each in container["args"] if each.startswith("--keep")) == flags
+
+
 @pytest.mark.slow
 def test_status_keeps_the_last_successful_backup_and_reports_failed_or_overdue_backups(kube: Kube) -> None:
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}

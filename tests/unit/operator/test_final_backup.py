@@ -4,15 +4,28 @@ from dataclasses import replace
 
 import pytest
 
+from sybline_operator.cluster.claims import parse_claim
 from sybline_operator.cluster.final_backup import FinalBackup
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.json_object import Json
+from sybline_operator.manifests.common import Owner
 from sybline_operator.manifests.network import selects_members
 from sybline_operator.names import DISCARD_FINAL_ANNOTATION
 from sybline_operator.planning.decision import Goal, Plan
 from tests.support.backup_jobs import BACKUP, JOBS, end_job
 from tests.unit.operator.desired import NAMES, wanted
-from tests.unit.operator.kube import CLUSTER, NOW, ROOT, WORKLOAD, Kube, add_claim, reconcile_once, settle
+from tests.unit.operator.kube import (
+    CLAIM,
+    CLUSTER,
+    NOW,
+    ROOT,
+    WORKLOAD,
+    Kube,
+    add_claim,
+    reconcile_once,
+    recreate,
+    settle,
+)
 from tests.unit.operator.planner_loop import settle as settle_world
 from tests.unit.operator.world import World
 
@@ -22,7 +35,7 @@ ASKED = {"hibernate": True, "backup": {**BACKUP, "final": True}}
 
 
 @pytest.fixture
-def moving(kube: Kube) -> Kube:
+def serving(kube: Kube) -> Kube:
     kube.objects[CLUSTER]["spec"] = {"backup": BACKUP}
     settle(kube)
     add_claim(kube)
@@ -31,9 +44,24 @@ def moving(kube: Kube) -> Kube:
     kube.objects[CLUSTER]["status"] = {"clusterUid": "7", "conditions": [available], "members": members}
     settle(kube)
     assert is_open(kube)
-    kube.objects[CLUSTER]["spec"] = ASKED
-    settle(kube)
     return kube
+
+
+@pytest.fixture
+def preparing(serving: Kube) -> Kube:
+    serving.objects[CLUSTER]["spec"] = {**ASKED, "console": {"enabled": True}}
+    settle(serving)
+    return serving
+
+
+@pytest.fixture
+def moving(preparing: Kube) -> Kube:
+    advance_with_members(preparing)
+    [job] = list_jobs(preparing)
+    end_job(preparing, job, "backup", {"id": "20260101T000000Z-1", "time": NOW})
+    settle(preparing)
+    del preparing.objects[job]
+    return preparing
 
 
 def is_open(kube: Kube) -> bool:
@@ -52,7 +80,10 @@ def advance_with_members(kube: Kube, now: str = NOW) -> Plan:
     world = World("a")
     settle_world(world, Goal(3, "a"))
     final = FinalBackup(KubernetesApi(kube.new_client()), kube.objects[CLUSTER], now=now, record=status(kube).update)
-    final.advance(wanted(**ASKED), replace(world.observe(), names=NAMES))
+    final.advance(
+        replace(wanted(**ASKED), owner=Owner("orders", "1")),
+        replace(world.observe(), names=NAMES, claims={"data-orders-0": parse_claim(kube.objects[CLAIM])}),
+    )
     return final.explain(Plan())
 
 
@@ -65,6 +96,44 @@ def complete(kube: Kube) -> None:
     end_job(kube, *list_jobs(kube), "backup", {"id": ID, "time": NOW})
     advance_with_members(kube)
     settle(kube)
+
+
+def test_the_cluster_serves_on_and_is_stalled_while_the_backup_before_the_move_fails(preparing: Kube) -> None:
+    advance_with_members(preparing)
+    end_job(preparing, *list_jobs(preparing), "backup", {"error": "the store is full"})
+    stalled = reconcile_once(preparing)["Stalled"]
+    assert (stalled["status"], stalled["reason"], is_open(preparing)) == ("True", "BackupFailed", True)
+    assert "the backup before the move fails and is retried: the store is full" in status(preparing)["phase"]
+    console = preparing.objects["/apis/apps/v1/namespaces/shop/deployments/orders-console"]
+    assert (preparing.objects[WORKLOAD]["spec"]["replicas"], console["spec"]["replicas"]) == (3, 1)
+
+
+def test_a_rejected_job_shuts_nobody_out(preparing: Kube) -> None:
+    preparing.instead = lambda method, path: (403, {"message": "quota"}) if (method, path) == ("POST", JOBS) else None
+    plan = advance_with_members(preparing)
+    assert (plan.refusal, "quota" in plan.waiting) == ("BackupFailed", True)
+    assert status(preparing)["finalBackup"]["phase"] == "Preparing"
+
+
+@pytest.mark.parametrize(("at", "phase"), [("2025-12-31T23:59:00Z", "Preparing"), (NOW, "BackingUp")])
+def test_a_scheduled_backup_prepares_the_move_unless_it_is_older(preparing: Kube, at: str, phase: str) -> None:
+    end_job(preparing, f"{JOBS}/scheduled", "backup", {"id": ID, "time": at}, at)
+    settle(preparing)
+    assert status(preparing)["finalBackup"]["phase"] == phase
+
+
+def test_the_backup_before_the_move_is_never_taken_for_the_final_one(preparing: Kube) -> None:
+    advance_with_members(preparing)
+    end_job(preparing, *list_jobs(preparing), "backup", {"id": ID, "time": NOW}, "2025-12-31T23:59:00Z")  # a slow clock
+    settle(preparing)
+    assert (status(preparing)["finalBackup"]["phase"], is_open(preparing)) == ("BackingUp", False)
+
+
+def test_a_hibernating_cluster_does_not_wake_for_its_clients(serving: Kube) -> None:
+    for spec in ({"hibernate": True, "backup": BACKUP}, ASKED):
+        serving.objects[CLUSTER]["spec"] = spec
+        settle(serving)
+    assert (status(serving)["finalBackup"]["phase"], is_open(serving)) == ("BackingUp", False)
 
 
 def test_members_restart_without_clients_and_hibernate_only_after_the_backup(moving: Kube) -> None:
@@ -81,6 +150,7 @@ def test_members_restart_without_clients_and_hibernate_only_after_the_backup(mov
 def test_a_failed_final_backup_is_reported_and_retried(moving: Kube) -> None:
     advance_with_members(moving)
     end_job(moving, *list_jobs(moving), "backup", {"error": "the store is full"})
+    assert reconcile_once(moving)["Stalled"]["reason"] == "BackupFailed"
     assert "the store is full" in advance_with_members(moving, "2026-01-01T00:02:00Z").waiting
     assert (list_jobs(moving), status(moving)["finalBackup"]["phase"]) == ([], "BackingUp")
 
@@ -95,6 +165,15 @@ def test_a_move_can_be_cancelled_before_its_backup(moving: Kube) -> None:
     moving.objects[CLUSTER]["spec"] = {"backup": BACKUP}
     settle(moving)
     assert (status(moving).get("finalBackup"), is_open(moving)) == (None, True)
+
+
+def test_a_moved_cluster_stays_shut_when_it_is_applied_again(moving: Kube) -> None:
+    complete(moving)
+    moving.objects[CLUSTER]["spec"] = {"backup": BACKUP}
+    recreate(moving)
+    for _ in range(3):
+        reconcile_once(moving)
+        assert (is_open(moving), WORKLOAD in moving.objects) == (False, False)
 
 
 @pytest.mark.parametrize("has_status", [True, False])

@@ -76,6 +76,13 @@ def test_argo_cd_health_check_maps_resource_conditions_to_health_states(
 
 
 @pytest.mark.slow
+def test_argo_cd_fails_like_kstatus_on_a_ready_cluster_that_is_stalled() -> None:
+    resource = {"metadata": {"generation": 1}}
+    conditions = resource_conditions(resource, "BackupsMissed", "", is_ready=True, is_stalled=True, now=NOW)
+    assert health("SyblineCluster", {**resource, "status": {"conditions": conditions}}) == "Degraded"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spec", "stalled", "expected"),
     [

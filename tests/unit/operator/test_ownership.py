@@ -99,6 +99,7 @@ def test_unlabelled_member_pvc_gets_an_owner_reference_only_after_bootstrap(kube
 
 def test_argo_cd_tracking_label_is_removed_from_old_secrets(kube: Kube) -> None:
     settle(kube)
+    kube.objects[CLUSTER]["status"]["clusterUid"] = "77"
     label = {"app.kubernetes.io/instance": "orders"}
     paths = [f"{ROOT}/secrets/orders-{which}" for which in ("admin", "peer", "ca")]
     for path in paths:

@@ -178,6 +178,7 @@ def test_admin_session_is_closed_even_if_the_api_server_fails(kube: Kube, monkey
     }
     login = {key: base64.b64encode(b"a").decode() for key in ("username", "password")}
     kube.objects[f"{ROOT}/secrets/orders-admin"]["data"] = login
+    kube.objects[CLUSTER]["status"]["clusterUid"] = "77"
     fail(kube, "GET", f"{ROOT}/configmaps/orders-config")
     with pytest.raises(ApiError):
         reconcile_once(kube)
@@ -359,13 +360,9 @@ def test_pausing_during_a_reconcile_keeps_the_operator_from_undoing_a_manual_sca
     assert kube.objects[WORKLOAD]["spec"]["replicas"] == 0
 
 
-@pytest.mark.parametrize("is_there", [False, True], ids=["refused", "of another owner"])
-def test_a_new_cluster_waits_for_its_network_policy(kube: Kube, is_there: bool) -> None:
+def test_a_new_cluster_waits_for_its_network_policy(kube: Kube) -> None:
     """Without it, every pod could reach the members, also on the port between them."""
-    if is_there:
-        kube.objects[POLICY] = {"metadata": {"name": "orders", "uid": "x"}}
-    else:
-        fail(kube, "PATCH", POLICY)
+    fail(kube, "PATCH", POLICY)
     for _ in range(3):
         told = reconcile_once(kube)
     assert WORKLOAD not in kube.objects
@@ -409,6 +406,7 @@ def test_ca_rotation_does_not_wait_for_a_member_outside_kubernetes(kube: Kube) -
 def test_certificates_of_a_user_provided_ca_are_renewed_and_the_ca_is_kept(kube: Kube) -> None:
     settle(kube)
     del kube.objects[f"{ROOT}/secrets/orders-ca"]["metadata"]["labels"]  # a user's
+    kube.objects[CLUSTER]["status"]["clusterUid"] = "77"
     kube.objects[CLUSTER]["spec"] = {"tls": {"rotateCA": "please"}}
     before = kube.objects[f"{ROOT}/secrets/orders-tls"]["data"]
     told = reconcile_once(kube, "2026-03-15T00:00:00Z")["TLSReady"]  # 17 days before their end
@@ -459,6 +457,7 @@ def test_secret_of_another_cert_manager_certificate_is_not_overwritten(
         },
     }
     kube.objects[f"{ROOT}/secrets/orders-issued"] = copy.deepcopy(theirs)
+    kube.objects[CLUSTER]["status"]["clusterUid"] = "77"
     reconcile_once(kube)
     assert (kube.objects[f"{ROOT}/secrets/orders-issued"]["data"] == theirs["data"]) is is_kept
 

@@ -82,7 +82,7 @@ def test_a_job_whose_only_pod_is_stuck_fails_at_its_deadline(kube: Kube) -> None
     "cause", ["has created no Job", "spec.backup.suspend", "orders-backup-2 has not ended", "quota"]
 )
 def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -> None:
-    is_failure = cause in ("has created no Job", "quota")
+    needs_user = cause in ("has created no Job", "quota")
     start(kube, suspend="suspend" in cause)
     end_job(kube, JOB, "backup", RESULT)
     if "not ended" in cause:
@@ -95,20 +95,41 @@ def test_status_and_event_say_why_two_runs_were_missed(kube: Kube, cause: str) -
         kube.objects[f"{ROOT}/events/e"] = {"metadata": {"name": "e"}, "reason": "FailedCreate", "message": "quota"}
     assert reconcile_once(kube, at(10))["BackedUp"]["status"] == "True"
     missed = reconcile_once(kube, at(11))["BackedUp"]
-    assert (missed["status"], missed["reason"]) == ("True", "BackupsMissed" if is_failure else "Completed")
+    assert (missed["status"], missed["reason"]) == ("False", "BackupsMissed")
     assert cause in missed["message"]
+    assert f"backups: {missed['message']}" in kube.objects[CLUSTER]["status"]["phase"]
     reconcile_once(kube, at(12))
     [event] = [each for each in kube.objects.values() if each.get("reason") == "BackupsMissed"]
-    assert (event["type"], event["count"], cause in event["message"]) == (
-        "Warning" if is_failure else "Normal",
-        1,
-        True,
-    )
-    assert reconcile_once(kube, at(59))["Stalled"]["reason"] != "BackupsMissed"
+    assert (event["type"], event["count"], cause in event["message"]) == ("Warning", 1, True)
+    assert (reconcile_once(kube, "2026-01-03T00:00:00Z")["Stalled"]["reason"] == "BackupsMissed") is needs_user
     metrics = Metrics()
     metrics.clusters.update(("shop", "orders"), kube.objects[CLUSTER]["status"])
     [failing] = [each for each in metrics.clusters.collect() if each.name == "sybline_operator_backup_failing"]
-    assert failing.samples[0].value == is_failure
+    assert failing.samples[0].value == 1
+
+
+@pytest.mark.slow
+def test_a_job_that_starts_after_two_missed_runs_counts_only_once_it_succeeds(kube: Kube) -> None:
+    start(kube)
+    end_job(kube, JOB, "backup", RESULT)
+    reconcile_once(kube)
+    about = {"name": "late", "namespace": "shop", "uid": "2", "creationTimestamp": at(30)}
+    kube.objects[f"{JOBS}/late"] = {"metadata": {**about, "ownerReferences": [{"kind": "CronJob"}]}}
+    conditions = reconcile_once(kube, at(31))
+    assert (conditions["BackedUp"]["status"], conditions["Stalled"]["status"]) == ("False", "False")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("schedule", "stalls"), [("*/5 * * * *", [False, True]), ("", [True, True])])
+def test_failed_backups_stall_once_no_next_run_is_likely_to_help(kube: Kube, schedule: str, stalls: list[bool]) -> None:
+    start(kube, schedule=schedule)
+    for minute, expected in zip((6, 11), stalls, strict=True):
+        end_job(kube, JOB, "backup", {"error": "the store is full"}, at(minute))
+        assert (reconcile_once(kube, at(minute))["Stalled"]["reason"] == "BackupFailed") is expected
+        assert "backups: the store is full" in kube.objects[CLUSTER]["status"]["phase"]
+    end_job(kube, JOB, "backup", RESULT, at(12))
+    assert reconcile_once(kube, at(12))["Stalled"]["status"] == "False"
+    assert "backup" not in kube.objects[CLUSTER]["status"]["phase"]
 
 
 @pytest.mark.slow

@@ -59,7 +59,10 @@ def test_lost_admin_secret_stalls_until_the_annotation_creates_another(kube: Kub
 
 
 def test_reset_asks_members_only_while_it_is_requested_and_the_login_fails(kube: Kube) -> None:
-    kube.objects[ADMIN] = {"metadata": {}, "data": encoded(username="boss", password="new\n")}
+    kube.objects[ADMIN] = {
+        "metadata": {"labels": wanted().names.labels},
+        "data": encoded(username="boss", password="new\n"),
+    }
     kube.objects[PEER] = {"metadata": {"uid": "p", "generation": 0}, "data": encoded(secret="s")}
     world, resource, told = World("a"), {"metadata": {"annotations": {}}, "status": {}}, []
     planner_loop.settle(world, Goal(3, "a"))

@@ -12,11 +12,11 @@ from dataclasses import asdict, dataclass
 
 from sybline_operator import limits
 from sybline_operator.cluster.broker_session import Credentials
-from sybline_operator.cluster.idempotent_apply import is_rejection_or_webhook_failure
+from sybline_operator.cluster.idempotent_apply import ForeignObjectError, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.observe import read_credentials
 from sybline_operator.json_object import Json
-from sybline_operator.manifests.common import Wanted
+from sybline_operator.manifests.common import Wanted, is_secret_for_cluster
 from sybline_operator.manifests.configuration import RESET_KEY, USERNAME, admin_secret
 from sybline_operator.names import RESET_ADMIN_ANNOTATION
 from sybline_operator.planning.observation import ObservedCluster
@@ -35,6 +35,7 @@ class AdminReset:
         """Take the next step of a requested reset. Return what it waits for, or "" if it does not wait for members.
 
         Raises:
+            ForeignObjectError: the admin Secret may be an application's, whose login must not become the administrator.
             ApiError: the API server does not respond.
         """
         request = resource["metadata"].get("annotations", {}).get(RESET_ADMIN_ANNOTATION, "")
@@ -51,7 +52,7 @@ class AdminReset:
                     "the request within two minutes, and need a quorum"
                 )
         except ApiError as error:
-            if not is_rejection_or_webhook_failure(error):
+            if isinstance(error, ForeignObjectError) or not is_rejection_or_webhook_failure(error):
                 raise
             return f"the reset of the password is retried: {error}" if seen.locked_out else ""
         return ""
@@ -67,6 +68,8 @@ class AdminReset:
         names = self.wanted.names
         key = ("v1", "Secret", names.namespace, names.admin_secret)
         found = self.api.get(*key)
+        if found is not None and not (names.given_admin_secret or is_secret_for_cluster(found, names)):
+            raise ForeignObjectError("Secret", names.admin_secret, names)
         if (login := read_credentials(found)) is not None or names.given_admin_secret:
             return login
         login = Credentials(USERNAME, secrets.token_urlsafe(limits.PASSWORD_BYTES))

@@ -13,6 +13,7 @@ from typing import Final
 
 from sybline_operator.cluster.backup_requests import BackupRequests
 from sybline_operator.cluster.idempotent_apply import (
+    ForeignObjectError,
     apply_if_changed,
     delete_if_owned,
     is_rejection_or_webhook_failure,
@@ -61,7 +62,7 @@ class BackupReport:
     conditions: tuple[Condition, ...]
     is_running: bool = False  # Pods of Jobs are not watched, so they must be polled.
     invalid: str = ""  # Why the API server finds a schedule invalid.
-    missed: str = ""  # Why runs were missed, unless that is the reason of the condition, which has its own event.
+    warning: str = ""  # That of the last backup, which has succeeded nevertheless.
 
 
 _NOT_VERIFIED: Final = Condition(VERIFIED, False, "NotAsked", "spec.backup.verifySchedule is not set")
@@ -151,11 +152,17 @@ class Backups:
         failing = {job.component: job.problem for job in running if job.problem and job.phase == "Running"}
         failing |= {component: str(error) for component, error in self._rejected.items()}
         verified = _verified_condition(status, is_asked=is_verified, failing=failing.get(VERIFY, ""))
-        invalid = (str(each) for each in self._rejected.values() if each.status == HTTPStatus.UNPROCESSABLE_ENTITY)
         missed = find_missed_runs(self._api, self._names, status, backups, self._now)
-        backed_up = self._backed_up_condition(status, failing.get(BACKUP, ""), missed)
-        remark = "" if backed_up.reason == Refusal.BACKUPS_MISSED else missed.text
-        return BackupReport(status, (backed_up, verified), bool(running), "; ".join(invalid), remark)
+        is_running = any(job.phase == "Running" for job in backups)
+        conditions = {BACKUP: self._backed_up_condition(status, failing.get(BACKUP, ""), missed, is_running=is_running)}
+        conditions[VERIFY], invalid = verified, []
+        for component, error in self._rejected.items():
+            if isinstance(error, ForeignObjectError):
+                conditions[component] = replace(conditions[component], reason=Refusal.FOREIGN_OBJECT)
+            elif error.status == HTTPStatus.UNPROCESSABLE_ENTITY:
+                invalid.append(str(error))
+        warning = (status["lastSuccess"] or {}).get("warning") or ""
+        return BackupReport(status, tuple(conditions.values()), bool(running), "; ".join(invalid), warning)
 
     def _list_jobs(self) -> list[ObservedJob]:
         api, names = self._api, self._names
@@ -238,18 +245,21 @@ class Backups:
         backup = self._wanted.spec.backup
         return bool(backup and row.get("message") and row.get("store") not in (None, store_digest(backup.s3)))
 
-    def _backed_up_condition(self, status: Json, failing: str, missed: MissedRuns) -> Condition:
+    def _backed_up_condition(self, status: Json, failing: str, missed: MissedRuns, *, is_running: bool) -> Condition:
         success, failure, max_age_s = status["lastSuccess"], status["lastFailure"], status["maxAgeSeconds"]
         if not failing and failure and not (success and success["finishedAt"] >= failure["finishedAt"]):
             failing = failure["message"]
         if failing:
-            return Condition(CONDITION, False, Refusal.BACKUP_FAILED, "; ".join(filter(None, (failing, missed.text))))
+            schedule = status["schedule"]
+            needs_user = missed.is_overdue if schedule and not schedule["suspended"] else not is_running
+            text = "; ".join(filter(None, (failing, missed.text)))
+            return Condition(CONDITION, False, Refusal.BACKUP_FAILED, text, needs_user)
         text = f"the last backup is {success['id']}" if success else "no backup has completed yet"
-        text = "; ".join(filter(None, (text, missed.text)))
+        if missed.is_overdue:
+            text = "; ".join(filter(None, (missed.text, text)))
+            return Condition(CONDITION, False, Refusal.BACKUPS_MISSED, text, needs_user=not missed.may_resume)
         if max_age_s and seconds_between(success["time"] if success else status["since"], self._now) > max_age_s:
             return Condition(CONDITION, False, Refusal.BACKUP_TOO_OLD, f"spec.backup.maxAge has passed, and {text}")
-        if missed.is_failure:  # The alert goes by the reason. Released programs expect True while the backup is recent.
-            return Condition(CONDITION, bool(success), Refusal.BACKUPS_MISSED, text)
         if not success:
             return Condition(CONDITION, False, "NoBackupYet", text)
         return Condition(CONDITION, True, "Completed", "; ".join(filter(None, (text, success.get("warning")))))

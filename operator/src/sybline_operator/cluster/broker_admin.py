@@ -183,6 +183,7 @@ def _parse_membership(seen: Any) -> ObservedMembership:
         term=seen.term,
         state_version=seen.state_version,
         state_version_held_back_because=seen.state_version_held_back_because,
+        clock_warning=seen.clock_warning,
         voters_awaited=seen.configuration.voters_awaited,
         members=tuple(
             ObservedMember(

@@ -12,7 +12,13 @@ from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import is_being_deleted
-from sybline_operator.names import FINAL_BACKUP_ANNOTATION, NAMED_CLASS_ANNOTATION, RESTORE_ANNOTATION, Names
+from sybline_operator.names import (
+    FINAL_BACKUP_ANNOTATION,
+    NAMED_CLASS_ANNOTATION,
+    RESTORE_ANNOTATION,
+    SERVED_ANNOTATION,
+    Names,
+)
 from sybline_operator.planning.observation import ObservedClaim, RecordedMember
 
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
@@ -61,6 +67,7 @@ def parse_claim(body: Json) -> ObservedClaim:
         is_class_named=NAMED_CLASS_ANNOTATION in metadata.get("annotations", {}),
         is_being_restored=RESTORE_ANNOTATION in metadata.get("annotations", {}),
         final_backup=metadata.get("annotations", {}).get(FINAL_BACKUP_ANNOTATION, ""),
+        served_as=metadata.get("annotations", {}).get(SERVED_ANNOTATION, ""),
         owners=tuple(metadata.get("ownerReferences", ())),
         version=metadata.get("resourceVersion", ""),
     )

@@ -5,7 +5,12 @@ from http import HTTPStatus
 from typing import Final
 
 from sybline_operator import limits
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
+from sybline_operator.cluster.idempotent_apply import (
+    apply_if_changed,
+    delete_if_owned,
+    is_rejection_or_webhook_failure,
+    rejection_condition,
+)
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.pod_trouble import why_pod_is_not_running
 from sybline_operator.json_object import Json
@@ -47,7 +52,7 @@ def reconcile_console(api: KubernetesApi, wanted: Wanted, now: str) -> Condition
             return _NOT_ASKED  # An operator that may not manage Deployments has created none.
         if not is_rejection_or_webhook_failure(error):
             raise
-        return Condition(CONDITION, False, Refusal.CONSOLE_REFUSED, str(error))
+        return rejection_condition(CONDITION, Refusal.CONSOLE_REFUSED, error)
     return console_condition(api, wanted.names, now) if asked.enabled else _NOT_ASKED
 
 
@@ -74,7 +79,8 @@ def console_condition(api: KubernetesApi, names: Names, now: str) -> Condition:
         return Condition(CONDITION, True, "ConsoleReady")
     trouble = _explain_unready(status, api.list("v1", "Pod", names.namespace, names.console_selector), now)
     if is_ready:
-        return Condition(CONDITION, True, _UPDATING, f"the previous pod serves; the new one: {trouble or 'starting'}")
+        reason = Refusal.CONSOLE_UNAVAILABLE if trouble else _UPDATING
+        return Condition(CONDITION, True, reason, f"the previous pod serves; the new one: {trouble or 'starting'}")
     if trouble:
         return Condition(CONDITION, False, Refusal.CONSOLE_UNAVAILABLE, trouble)
     return Condition(CONDITION, False, _STARTING, "its pod is not ready yet")

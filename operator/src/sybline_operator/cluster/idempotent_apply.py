@@ -4,10 +4,13 @@ from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any, Final
 
+from sybline.util.shell import format_command
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, belongs_to_cluster, digest
-from sybline_operator.names import INSTANCE_LABEL, Names
+from sybline_operator.names import FOR_CLUSTER_ANNOTATION, INSTANCE_LABEL, Names
+from sybline_operator.planning.reasons import Refusal
+from sybline_operator.status import Condition
 
 # Hash of the applied object. It detects fields that were removed from the desired state.
 HASH_ANNOTATION: Final = "sybline.io/intent"
@@ -23,6 +26,24 @@ _NO_REFUSAL: Final = (
 )
 
 
+class ForeignObjectError(ApiError):
+    """An object that the cluster needs has another owner. It counts as a rejection of that object."""
+
+    def __init__(self, kind: str, name: str, names: Names) -> None:
+        super().__init__(kind, HTTPStatus.UNPROCESSABLE_ENTITY, name)
+        self.args = (describe_foreign(kind, name, names),)
+
+
+def describe_foreign(kind: str, name: str, names: Names) -> str:
+    """Return the message about an object of another owner. For a Secret that users may provide, it says how."""
+    text = f"the {kind} {name} exists already and belongs to another owner"
+    if kind != "Secret" or name not in names.retained_secrets:
+        return text
+    mark = f"{FOR_CLUSTER_ANNOTATION}={names.cluster}"
+    command = format_command("kubectl", "-n", names.namespace, "annotate", "secret", name, mark)
+    return f"{text} (if it is meant for this cluster, run `{command}`)"
+
+
 def is_rejection(error: ApiError) -> bool:
     """Return whether the API server rejects the object: it is not valid, or a quota or a policy forbids it."""
     return 400 <= error.status < 500 and error.status not in _NO_REFUSAL
@@ -35,6 +56,12 @@ def is_rejection_or_webhook_failure(error: ApiError) -> bool:
     already have failed. The write may have been applied despite the error.
     """
     return is_rejection(error) or (error.status >= 500 and not error.is_read)
+
+
+def rejection_condition(kind: str, reason: Refusal, error: ApiError) -> Condition:
+    """Return the condition about an object that was not written. An invalid one needs a user, but a quota may pass."""
+    reason = Refusal.FOREIGN_OBJECT if isinstance(error, ForeignObjectError) else reason
+    return Condition(kind, False, reason, str(error), needs_user=error.status == HTTPStatus.UNPROCESSABLE_ENTITY)
 
 
 def try_write(write: Callable[[], object]) -> ApiError | None:
@@ -66,8 +93,7 @@ def apply_if_changed(api: KubernetesApi, names: Names, body: Json) -> None:
     found = api.get(body["apiVersion"], body["kind"], about["namespace"], about["name"])
     if found is not None:
         if not belongs_to_cluster(found, names):
-            what = f"apply {body['kind']} {about['name']}"
-            raise ApiError(what, HTTPStatus.UNPROCESSABLE_ENTITY, "it exists already and belongs to another owner")
+            raise ForeignObjectError(body["kind"], about["name"], names)
         has_intent = found["metadata"].get("annotations", {}).get(HASH_ANNOTATION) == intent
         if has_intent and (_contains_fields(found, body) or _differs_only_by_webhooks(api, whole, found)):
             return

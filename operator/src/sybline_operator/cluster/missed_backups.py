@@ -33,10 +33,11 @@ _INTERVAL_S_MIN: Final = 60.0  # Kubernetes starts no more than one Job a minute
 
 
 class MissedRuns(NamedTuple):
-    """Why two scheduled backups in a row have not started. The text is empty if they have."""
+    """What has become of the scheduled backups since the last successful one."""
 
-    text: str = ""
-    is_failure: bool = False  # A suspended schedule is none, nor is a backup that runs within its timeout.
+    text: str = ""  # Why two in a row have not started, if they have not.
+    is_overdue: bool = False  # Two in a row have not succeeded, whether they have started or not.
+    may_resume: bool = False  # They wait for a running backup, or the spec suspends them.
 
 
 def schedule_status(backup: Backup, before: Json | None, now: str) -> Json | None:
@@ -74,24 +75,27 @@ def find_missed_runs(
     if not (schedule := status["schedule"]):
         return MissedRuns()
     running = [job for job in jobs if job.is_scheduled and job.phase == "Running"]
-    since = max(
-        [
-            schedule["since"],
-            *(status[field]["finishedAt"] for field in ("lastSuccess", "lastFailure") if status[field]),
-            *(job.body["metadata"]["creationTimestamp"] for job in running),
-        ]
-    )
-    due = second_run_after(schedule["cron"], schedule["timeZone"], datetime.fromisoformat(since))
-    if due is None or (datetime.fromisoformat(now) - due).total_seconds() < limits.SCHEDULE_DELAY_S:
+    since = max(schedule["since"], (status["lastSuccess"] or {}).get("finishedAt", ""))
+    for started in sorted(job.body["metadata"]["creationTimestamp"] for job in running):
+        if not _has_missed_two(schedule, since, started):  # A later Job makes up for nothing until it succeeds.
+            since = max(since, started)
+    if not _has_missed_two(schedule, since, now):
         return MissedRuns()
+    may_resume = bool(schedule["suspended"] or running)
+    if not _has_missed_two(schedule, max(since, (status["lastFailure"] or {}).get("finishedAt", "")), now):
+        return MissedRuns("", True, may_resume)
     if schedule["suspended"]:
         cause = "spec.backup.suspend is set"
     elif running:
         cause = f"the Job {running[0].name} has not ended; see its log and its pod's node, or delete it"
     else:
         cause = _why_no_job_was_created(api, names)
-    text = f"no scheduled backup has started since {since}, because {cause}"
-    return MissedRuns(text, is_failure=not (schedule["suspended"] or running))
+    return MissedRuns(f"no scheduled backup has completed since {since}, because {cause}", True, may_resume)
+
+
+def _has_missed_two(schedule: Json, since: str, until: str) -> bool:
+    due = second_run_after(schedule["cron"], schedule["timeZone"], datetime.fromisoformat(since))
+    return due is not None and (datetime.fromisoformat(until) - due).total_seconds() >= limits.SCHEDULE_DELAY_S
 
 
 def _why_no_job_was_created(api: KubernetesApi, names: Names) -> str:

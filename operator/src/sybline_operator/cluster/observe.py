@@ -18,7 +18,7 @@ from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import BrokerAdmin
 from sybline_operator.cluster.broker_session import Credentials
 from sybline_operator.cluster.claims import read_claims, read_recorded_members
-from sybline_operator.cluster.idempotent_apply import is_rejection_or_webhook_failure
+from sybline_operator.cluster.idempotent_apply import describe_foreign, is_rejection_or_webhook_failure
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.cluster.past_events import last_event
 from sybline_operator.cluster.pod_trouble import container_status, oom_killed_at, why_pod_is_not_running
@@ -39,7 +39,7 @@ from sybline_operator.names import (
     TEMPLATE_ANNOTATION,
     Names,
 )
-from sybline_operator.planning.losses import was_client_service_opened
+from sybline_operator.planning.losses import have_claims_served, was_client_service_opened
 from sybline_operator.planning.missing_secrets import describe_reset
 from sybline_operator.planning.observation import (
     NO_DISK_YET,
@@ -85,9 +85,8 @@ def observe(
     workload = api.get("apps/v1", "StatefulSet", namespace, names.stateful_set)
     foreign_object = ""
     if workload is not None and not belongs_to_cluster(workload, names):
-        workload, foreign_object = None, f"StatefulSet {names.stateful_set}"
+        workload, foreign_object = None, describe_foreign("StatefulSet", names.stateful_set, names)
     if seed is not None and not belongs_to_cluster(seed, names):
-        foreign_object = foreign_object if bootstrapped_uid else f"ConfigMap {names.seed_config_map}"
         seed = None
     workload_uid = "" if workload is None else workload["metadata"]["uid"]
     there = {KIND: owner_uid, "StatefulSet": workload_uid}
@@ -119,14 +118,13 @@ def observe(
             last_backup=_last_backup(status),
             endpoints=read_endpoints([*services.values()]),
             is_open=names.client_service in services and selects_members(services[names.client_service]),
-            was_open=was_client_service_opened(status),
             was_restored="restoredFrom" in status,
             was_asleep=_reason_of(status, HIBERNATED) not in ("", AWAKE),
             was_moving_disks=status.get("movingToStorageClass") is not None,
             degraded_s=condition_age_s(status, "Degraded", "True", now),
             degraded_as=_reason_of(status, "Degraded"),
         )
-        yield seen, admin
+        yield replace(seen, was_open=was_client_service_opened(status) or have_claims_served(seen)), admin
     finally:
         if admin is not None:
             admin.close()

@@ -3,7 +3,12 @@
 from http import HTTPStatus
 from typing import Final
 
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
+from sybline_operator.cluster.idempotent_apply import (
+    apply_if_changed,
+    delete_if_owned,
+    is_rejection_or_webhook_failure,
+    rejection_condition,
+)
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.manifests.monitoring import API_VERSION, KIND, pod_monitor
@@ -29,11 +34,12 @@ def reconcile_pod_monitor(api: KubernetesApi, wanted: Wanted, seen: ObservedClus
             return Condition(CONDITION, False, "NotAsked", "spec.monitoring.podMonitor is false")
         apply_if_changed(api, wanted.names, pod_monitor(wanted))
     except ApiError as error:
-        if error.status != HTTPStatus.NOT_FOUND and not is_rejection_or_webhook_failure(error):
+        if error.status == HTTPStatus.NOT_FOUND:
+            missing = "there is no CRD podmonitors.monitoring.coreos.com"
+            return Condition(CONDITION, False, Refusal.POD_MONITOR_REFUSED, missing)
+        if not is_rejection_or_webhook_failure(error):
             raise
-        missing = "there is no CRD podmonitors.monitoring.coreos.com"
-        why = missing if error.status == HTTPStatus.NOT_FOUND else str(error)
-        return Condition(CONDITION, False, Refusal.POD_MONITOR_REFUSED, why)
+        return rejection_condition(CONDITION, Refusal.POD_MONITOR_REFUSED, error)
     return _monitored_condition(seen, parse_duration(wanted.spec.monitoring.interval).total_seconds())
 
 
@@ -47,4 +53,5 @@ def _monitored_condition(seen: ObservedCluster, interval_s: float) -> Condition:
         return Condition(CONDITION, True, "Scraped", "Prometheus scrapes the members")
     who = ", ".join(missed) if scraped else "any member"
     advice = "it must select the PodMonitor by spec.monitoring.labels, and spec.networkPolicy.metrics must admit it"
-    return Condition(CONDITION, False, "NotScraped", f"Prometheus has not scraped {who} recently; {advice}")
+    text = f"Prometheus has not scraped {who} recently; {advice}"
+    return Condition(CONDITION, False, Refusal.SCRAPES_MISSED if missed else "NotScraped", text)

@@ -100,10 +100,10 @@ def on_demand_backup_job(wanted: Wanted, backup: Backup, request: Json) -> Json:
     return job
 
 
-def final_backup_job(wanted: Wanted, backup: Backup, since: str) -> Json:
-    """Return the Job of a final backup. Its name depends on `since`, so that an earlier one's result never counts."""
+def final_backup_job(wanted: Wanted, backup: Backup, attempt: str) -> Json:
+    """Return a backup Job of a move. Its name depends on `attempt`, so that an earlier one's result never counts."""
     spec = {**_backup_spec(wanted, backup, []), "ttlSecondsAfterFinished": _FINISHED_JOB_S}
-    return _job(wanted, wanted.names.backup_job(f"{wanted.owner.uid} {since}"), spec, backup.s3)
+    return _job(wanted, wanted.names.backup_job(f"{wanted.owner.uid} {attempt}"), spec, backup.s3)
 
 
 def store_pod(wanted: Wanted, s3: S3, command: str) -> tuple[Json, list[str]]:
@@ -215,9 +215,7 @@ def _backup_spec(wanted: Wanted, backup: Backup, flags: list[str]) -> Json:
         f"--to={backup.s3.url}",
         f"--keep={backup.keep}",
         f"--rate={backup.rate_mib_per_second}",
-        *([f"--keep-for={backup.keep_for}"] if backup.keep_for else []),
-        *([f"--keep-hourly={backup.keep_hourly}"] if backup.keep_hourly else []),
-        *([f"--keep-daily={backup.keep_daily}"] if backup.keep_daily else []),
+        *(f"--keep-{flag}={value}" for flag, value in backup.retention_by_age.items() if value),
         *flags,
         # Each member by itself, because a backup is incremental only if it reads the same member again.
         *(f"--server={names.peer_host(names.pod(ordinal))}:{CLIENT_PORT}" for ordinal in range(spec.replicas)),

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.user_metadata import with_user_metadata
-from sybline_operator.names import FIELD_MANAGER, GROUP, KIND, VERSION, Names
+from sybline_operator.names import FIELD_MANAGER, FOR_CLUSTER_ANNOTATION, GROUP, KIND, VERSION, Names
 from sybline_operator.resource.metadata import Metadata
 from sybline_operator.resource.spec import ClusterSpec
 
@@ -85,6 +85,12 @@ def belongs_to_cluster(found: Json, names: Names) -> bool:
     about = found["metadata"]
     owners = {(owner["kind"], owner["name"]) for owner in about.get("ownerReferences", ())}
     return names.labels.items() <= about.get("labels", {}).items() or (KIND, names.cluster) in owners
+
+
+def is_secret_for_cluster(found: Json, names: Names) -> bool:
+    """Return whether a Secret with a derived name is the operator's own, or a user has marked it for this cluster."""
+    is_marked = (found["metadata"].get("annotations") or {}).get(FOR_CLUSTER_ANNOTATION) == names.cluster
+    return is_marked or belongs_to_cluster(found, names)
 
 
 def is_being_deleted(found: Json, there: Mapping[str, str]) -> bool:

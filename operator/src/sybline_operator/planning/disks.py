@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from sybline_operator.json_object import Json
 from sybline_operator.kubernetes_values import bytes_of
 from sybline_operator.manifests.common import Wanted
-from sybline_operator.names import KIND
+from sybline_operator.names import KIND, SERVED_ANNOTATION
 from sybline_operator.planning.observation import ObservedClaim, ObservedCluster
 from sybline_operator.planning.steps import ExpandClaim, ReplaceWorkload
 
@@ -108,6 +108,14 @@ def pvc_owner_patches(wanted: Wanted, seen: ObservedCluster) -> Iterator[tuple[s
         if {each["uid"] for each in owners} != {each["uid"] for each in claim.owners}:
             about = {"uid": claim.uid, "resourceVersion": claim.version, "ownerReferences": owners}
             yield claim.name, {"metadata": about}
+
+
+def pvc_served_patches(seen: ObservedCluster) -> Iterator[tuple[str, Json]]:
+    """Yield the claims that do not record yet that their cluster has accepted clients, each with its patch."""
+    uid = str(seen.bootstrapped_uid)
+    for claim in seen.claims.values():
+        if seen.bootstrapped_uid and claim.served_as != uid and not claim.deleting and _belongs_to_member(claim, seen):
+            yield claim.name, {"metadata": {"uid": claim.uid, "annotations": {SERVED_ANNOTATION: uid}}}
 
 
 def _belongs_to_member(claim: ObservedClaim, seen: ObservedCluster) -> bool:

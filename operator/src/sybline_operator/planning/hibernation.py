@@ -11,7 +11,12 @@ from sybline_operator.planning.steps import SetReplicas, WriteTemplate
 
 def is_stopped(goal: Goal, seen: ObservedCluster) -> bool:
     """Return whether the members have been told to stop for a hibernation."""
-    return goal.hibernate and (not seen.pods if seen.workload is None else seen.workload.replicas == 0)
+    return goal.hibernate and are_members_stopped(seen)
+
+
+def are_members_stopped(seen: ObservedCluster) -> bool:
+    """Return whether no member is meant to run."""
+    return not seen.pods if seen.workload is None else seen.workload.replicas == 0
 
 
 def plan_hibernation(goal: Goal, seen: ObservedCluster, awake: Plan) -> Plan:

@@ -106,6 +106,16 @@ def was_client_service_opened(status: Json) -> bool:
     return bool(status.get("clusterUid")) and reported is not None and reported["reason"] != TOO_FEW_VOTERS
 
 
+def have_claims_served(seen: ObservedCluster) -> bool:
+    """Return whether the claims show that this cluster has accepted clients. They outlive the status.
+
+    Workers must reconnect before their leases expire, so the Service cannot wait until the operator has reached the
+    members. A mark does not count for a new cluster that is bootstrapped on emptied disks.
+    """
+    uids = {claim.served_as for claim in seen.claims.values() if claim.served_as and not claim.deleting}
+    return not seen.has_seed and (str(seen.bootstrapped_uid) in uids if seen.bootstrapped_uid else bool(uids))
+
+
 def pdb_min_available(replicas: int, seen: ObservedCluster) -> int | None:
     """Return the PodDisruptionBudget's minAvailable, or None for a single member, which must not block node drains.
 

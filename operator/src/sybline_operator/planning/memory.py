@@ -9,6 +9,11 @@ from sybline_operator.planning.troubles import ClusterProblem
 _RAISE = "raise spec.resources.limits.memory"
 
 
+def is_too_low(limit: str) -> bool:
+    """Return whether a member's memory limit is too low. "" is no limit."""
+    return bool(limit) and is_greater(limits.MEMORY_LIMIT_MIN, limit)
+
+
 def find_memory_warning(seen: ObservedCluster, spec_limit: str) -> ClusterProblem | None:
     """Return the warning about the members' memory, or None. `spec_limit` is "" if the spec sets no limit.
 
@@ -25,7 +30,7 @@ def find_memory_warning(seen: ObservedCluster, spec_limit: str) -> ClusterProble
         names = ", ".join(pod.name for pod in killed)
         return ClusterProblem(Refusal.OOM_KILLED, f"{names}: OOMKilled, last at {last.oom_killed_at}; {advice}")
     for limit in (spec_limit, *(pod.memory_limit for pod in seen.pods)):
-        if limit and is_greater(limits.MEMORY_LIMIT_MIN, limit):
+        if is_too_low(limit):
             text = (
                 f"the memory limit of {limit} is too low, so members may reject publishes or be OOMKilled: {_RAISE} "
                 f"to at least {limits.MEMORY_LIMIT_MIN}"

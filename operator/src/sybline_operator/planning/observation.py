@@ -84,6 +84,7 @@ class ObservedClaim:
     is_labelled: bool = True  # The StatefulSet labels its claims; a restored claim may have no labels.
     is_being_restored: bool = False  # No member may start on it yet.
     final_backup: str = ""  # The id of the backup with which its cluster has moved away.
+    served_as: str = ""  # The UID of its cluster, if that has accepted clients.
     owners: tuple[Json, ...] = ()  # Kubernetes deletes the claim when all of them are gone.
     version: str = ""  # resourceVersion
 
@@ -173,6 +174,7 @@ class ObservedMembership:
     members: tuple[ObservedMember, ...]
     state_version: int = 0  # Version of the replicated state; 0 if it is unknown.
     state_version_held_back_because: str = ""  # Names the members that prevent a higher version, if any.
+    clock_warning: str = ""  # Names the members whose clocks differ too much, if any.
     voters_awaited: int = 0  # Members reject publishes until this many vote; 0 if they accept them.
 
     @property
@@ -291,12 +293,12 @@ class ObservedCluster:
     settings_file: str = ""  # the members' configuration file, as the API server has it
     has_seed: bool = False  # The seed ConfigMap exists, which permits the bootstrap.
     locked_out: str = ""  # Why the operator cannot log in; members may still be serving.
-    foreign_object: str = ""  # A foreign object that has the name of one of ours.
+    foreign_object: str = ""  # The message about foreign objects that have the names of ours.
     bootstrapped_uid: int = 0  # The value of status.clusterUid; 0 before the bootstrap.
     last_backup: str = ""  # The id of the last successful backup, or else of the one that was restored.
     endpoints: Mapping[str, str | None] = field(default_factory=dict)  # The addresses of the Services.
     is_open: bool = True  # The client Service selects the members.
-    was_open: bool = True  # The status says that it was open before, so it is never closed again.
+    was_open: bool = True  # The status or the claims say that it was open before, so it is never closed again.
     was_restored: bool = False  # spec.bootstrap.from has filled the first disk, from a backup or with an empty cluster.
     was_asleep: bool = False  # The status says that it hibernates, or has not served since.
     was_moving_disks: bool = False  # The status has movingToStorageClass.

@@ -53,8 +53,7 @@ def make_plan(goal: Goal, seen: ObservedCluster) -> Plan:
     if goal.spec_refused:
         return Plan(waiting=goal.spec_refused, refusal=Refusal.SPEC_REFUSED)
     if seen.foreign_object:
-        text = f"the {seen.foreign_object} exists already and belongs to another owner"
-        return Plan(waiting=text, refusal=Refusal.FOREIGN_OBJECT)
+        return Plan(waiting=seen.foreign_object, refusal=Refusal.FOREIGN_OBJECT)
     too_old = why_too_old_to_roll(goal, seen)
     awake = _plan_without_restarts(goal, seen, too_old) if too_old else _plan_awake(goal, seen)
     return plan_hibernation(goal, seen, awake) if goal.hibernate else awake

@@ -28,6 +28,7 @@ class Refusal(StrEnum):
     NOBODY_TO_LEAD = "NobodyToLead"  # no other member can lead
     CERTIFICATE_MISSING = "CertificateMissing"  # there is no certificate yet
     CERTIFICATE_UNUSABLE = "CertificateUnusable"  # members could not use the given certificate
+    CERTIFICATE_EXPIRING = "CertificateExpiring"  # its source has not renewed it in time
     CERTIFICATE_EXPIRED = "CertificateExpired"  # the current certificate has expired
     CERTIFICATE_REFUSED = "CertificateRefused"  # the API server rejects the objects for certificates
     LEADER_WITHOUT_DISK = "LeaderWithoutDisk"  # a member still leads although its pod has another disk
@@ -46,7 +47,7 @@ class Refusal(StrEnum):
     STATE_DISPUTED = "StateDisputed"  # the states of members differ, and no majority decides
     OBJECT_NOT_WRITTEN = "ObjectNotWritten"  # the API server or a webhook could not write an object
     BACKUP_FAILED = "BackupFailed"  # the last backup failed, or the next one cannot start
-    BACKUPS_MISSED = "BackupsMissed"  # Kubernetes has not started two scheduled runs in a row, although it should
+    BACKUPS_MISSED = "BackupsMissed"  # two scheduled runs in a row have not started
     BACKUP_TOO_OLD = "BackupTooOld"
     VERIFICATION_FAILED = "VerificationFailed"  # the latest backup does not restore, or cannot be checked
     RESTORE_FAILED = "RestoreFailed"  # no member starts until the restore succeeds
@@ -55,6 +56,7 @@ class Refusal(StrEnum):
     OOM_KILLED = "OOMKilled"
     MEMORY_LIMIT_LOW = "MemoryLimitLow"
     POD_MONITOR_REFUSED = "PodMonitorRefused"  # its CRD may be missing
+    SCRAPES_MISSED = "ScrapesMissed"  # Prometheus does not use the PodMonitor
     PUBLISHES_REFUSED = "PublishesRefused"  # a disk or the memory of a member is almost full
     # Members reject logins, for example after a wrong Redis password.
     SESSION_STORE_UNREACHABLE = "SessionStoreUnreachable"

@@ -1,7 +1,7 @@
 """The parts of the spec about backups and restores, and the spec of a SyblineBackup. Pure."""
 
 from datetime import timedelta
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from sybline import limits
 from sybline_operator.json_object import Json
@@ -18,6 +18,8 @@ from sybline_operator.resource.part import (
 from sybline_operator.resource.schema import Rule, Schema, field
 from sybline_operator.resource.shapes import EnvVar, Resources
 
+# The API server stores this default, so a resource does not show whether a user has asked for it.
+_KEEP_DEFAULT: Final = 14
 SecretName = Annotated[str, Schema(max_length=253, pattern="^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")]
 SecretKey = Annotated[str, Schema(max_length=253, pattern="^[-._a-zA-Z0-9]+$")]
 Schedule = Annotated[
@@ -123,19 +125,23 @@ class Backup(SchemaModel):
         None,
     )
     keep: Positive = field(
-        "Number of backups to keep, scheduled and requested ones together. Those of a cluster that this one was "
+        "Number of newest backups to keep, scheduled and requested ones together. Those of a cluster that this one was "
         "restored from are never deleted.",
-        14,
+        _KEEP_DEFAULT,
         maximum=10_000,
     )
     keep_for: str = field(
-        "Also keeps every backup that is younger than this, such as 30d.", "", pattern="^[1-9][0-9]{0,4}[dh]$"
+        "Also keeps every backup that is younger than this, such as 30d. Defaults to 1d, unless keep is below 14.",
+        "",
+        pattern="^[1-9][0-9]{0,4}[dh]$",
     )
     keep_hourly: Positive | None = field(
         "Also keeps one backup for each of the last so many hours.", None, maximum=1_000
     )
     keep_daily: Positive | None = field(
-        "Also keeps one backup for each of the last so many days, in UTC.", None, maximum=1_000
+        "Also keeps one backup for each of the last so many days, in UTC. Defaults to 14, unless keep is below 14.",
+        None,
+        maximum=1_000,
     )
     rate_mib_per_second: Positive = field(
         "Rate limit of a backup.", limits.BACKUP_MIB_PER_S_DEFAULT, alias="rateMiBPerSecond", maximum=100_000
@@ -153,6 +159,12 @@ class Backup(SchemaModel):
         "Secret with tls.crt and tls.key for the backup Jobs. Required if tls.clientAuth is Required.", ""
     )
     resources: Json = field("Compute resources of the Jobs, unless jobTemplate has some.", {}, shape=Resources)
+
+    @property
+    def retention_by_age(self) -> dict[str, str | int | None]:
+        """Return keepFor, keepHourly and keepDaily with their defaults. Only a lower `keep` asks for fewer backups."""
+        age, days = ("1d", 14) if self.keep >= _KEEP_DEFAULT else (None, None)
+        return {"for": self.keep_for or age, "hourly": self.keep_hourly, "daily": self.keep_daily or days}
 
 
 class RestoreSource(SchemaModel):

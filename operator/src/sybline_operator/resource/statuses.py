@@ -47,7 +47,7 @@ class BackupSchedule(SchemaModel):
 class FinalBackup(SchemaModel):
     """The progress of spec.backup.final."""
 
-    phase: str | None = field("Disconnecting, BackingUp or Completed.", None)
+    phase: str | None = field("Preparing, Disconnecting, BackingUp or Completed.", None)
     since: Time | None = field("When this phase began.", None)
     id: str | None = field("Id of the completed backup, for spec.bootstrap.from.backup.", None)
 
@@ -257,7 +257,9 @@ class ClusterStatus(SchemaModel):
         None,
     )
     backup: Backups | None = field("State of the backups. Absent without spec.backup.", None)
-    final_backup: FinalBackup | None = field("While this is present, clients cannot connect.", None)
+    final_backup: FinalBackup | None = field(
+        "The progress of a move. After the phase Preparing, clients cannot connect.", None
+    )
     restored_from: RestoredFrom | None = field(
         "The backup that this cluster began with. Absent if spec.bootstrap.from was not used.", None
     )

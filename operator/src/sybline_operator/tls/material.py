@@ -66,6 +66,12 @@ class TlsKeyMaterial:
         ordered = sorted(self.authorities, key=lambda ca: (ca.mark, ca.pem))
         return b"".join(ca.pem for ca in ordered)
 
+    @property
+    def lifetime_s(self) -> float:
+        """Return for how long the certificate was issued."""
+        leaf = parse_certificates(self.certificate, Path(CERTIFICATE_KEY))[0]
+        return (leaf.not_valid_after_utc - leaf.not_valid_before_utc).total_seconds()
+
     def is_same(self, other: "TlsKeyMaterial | None") -> bool:
         """Return whether both have the same certificate and the same CAs."""
         return other is not None and (self.leaf, self.authorities) == (other.leaf, other.authorities)

@@ -16,7 +16,13 @@ from sybline.tls.files import TlsFileError
 from sybline_operator import limits
 from sybline_operator.cluster.broker_admin import GrpcAdmin
 from sybline_operator.cluster.broker_session import Credentials
-from sybline_operator.cluster.idempotent_apply import apply_if_changed, delete_if_owned, is_rejection_or_webhook_failure
+from sybline_operator.cluster.idempotent_apply import (
+    apply_if_changed,
+    delete_if_owned,
+    describe_foreign,
+    is_rejection_or_webhook_failure,
+    rejection_condition,
+)
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
@@ -55,12 +61,6 @@ class Report:
             row["certificateSerial"] = self.serials.get(row["name"], "")
 
 
-@dataclass(frozen=True, slots=True)
-class _SourceFailure:
-    reason: Refusal
-    text: str
-
-
 class CertificateReconciler:
     """One reconcile of a cluster's certificates.
 
@@ -86,7 +86,7 @@ class CertificateReconciler:
         self._may_write = may_write
         self._found: Json | None = None  # the Secret that pods mount, as it was read
         self._composed: MountedKeyMaterial | None = None
-        self._given: SourceKeyMaterial | _SourceFailure = _SourceFailure(Refusal.CERTIFICATE_MISSING, "not checked yet")
+        self._given: SourceKeyMaterial | Condition = _failure(Refusal.CERTIFICATE_MISSING, "not checked yet")
 
     def prepare(self) -> None:
         """Read the TLS material that pods mount, and the desired material from the certificate source."""
@@ -95,8 +95,7 @@ class CertificateReconciler:
         names = self._wanted.names
         self._found = self._api.get("v1", "Secret", names.namespace, names.tls_secret)
         if self._found is not None and not belongs_to_cluster(self._found, names):
-            text = f"the Secret {names.tls_secret} exists already and was not created by this operator"
-            self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, text)
+            self._given = _failure(Refusal.FOREIGN_OBJECT, describe_foreign("Secret", names.tls_secret, names))
             return
         self._composed = _read_mounted_material(self._found)
         applied = self._composed.material if self._composed is not None else None
@@ -106,11 +105,11 @@ class CertificateReconciler:
             self._delete_certificate()
             self._given = source.material(applied, may_write=self._may_write)
         except SourceUnusable as error:
-            self._given = _SourceFailure(error.reason, f"{field}{error}")
+            self._given = _failure(error.reason, f"{field}{error}")
         except ApiError as error:
             if error.status != HTTPStatus.NOT_FOUND and not is_rejection_or_webhook_failure(error):
                 raise
-            self._given = _SourceFailure(Refusal.CERTIFICATE_REFUSED, f"{field}{error}")
+            self._given = replace(_rejection(error), message=f"{field}{error}")
 
     def new_admin(self, targets: Sequence[str], credentials: Credentials) -> GrpcAdmin | None:
         """Return an admin client that uses the current TLS material.
@@ -158,10 +157,10 @@ class CertificateReconciler:
         return Probe(context, self._wanted.names.client_host).probe_all(addresses)
 
     # --- the replacement ---
-    def _advance_rotation(self, members: Mapping[str, MemberTls]) -> tuple[RotationPlan | None, str]:
-        """Plan and execute the next rotation step. Return the plan and the step's error, or "" if there was none."""
+    def _advance_rotation(self, members: Mapping[str, MemberTls]) -> tuple[RotationPlan | None, ApiError | None]:
+        """Plan and execute the next rotation step. Return the plan and the step's error."""
         if not (isinstance(self._given, SourceKeyMaterial) and self._may_write):
-            return None, ""
+            return None, None
         source = self._given.material
         if self._composed is None:  # the Secret was lost: members may still serve certificates of published CAs
             source = source.with_trusted_cas(source.authorities | self._read_published_cas())
@@ -177,8 +176,8 @@ class CertificateReconciler:
                 self._adopt_orphaned_secrets()
         except ApiError as error:
             # The Secret changed since it was read. The next pass decides again.
-            return plan, "" if error.status == HTTPStatus.CONFLICT else str(error)
-        return plan, ""
+            return plan, None if error.status == HTTPStatus.CONFLICT else error
+        return plan, None
 
     def _write_tls_secret(
         self, act: CertificateStep, composed: MountedKeyMaterial, left_out: Mapping[str, str]
@@ -249,7 +248,7 @@ class CertificateReconciler:
 
     # --- reporting ---
     def _build_report(
-        self, plan: RotationPlan | None, members: Mapping[str, MemberTls], trouble: str, *, is_quiet: bool
+        self, plan: RotationPlan | None, members: Mapping[str, MemberTls], trouble: ApiError | None, *, is_quiet: bool
     ) -> Report:
         names = self._wanted.names
         status: Json = {
@@ -275,18 +274,18 @@ class CertificateReconciler:
             is_quiet=is_quiet,
         )
 
-    def _phase(self, plan: RotationPlan | None, trouble: str) -> str:
+    def _phase(self, plan: RotationPlan | None, trouble: ApiError | None) -> str:
         if trouble:
             return f"Retrying: {trouble}"
         if plan is None:
             return "Waiting for a certificate" if self._composed is None else "Serving"
         return f"Waiting {plan.waiting}" if plan.waiting else (plan.act or "Serving")
 
-    def _build_condition(self, plan: RotationPlan | None, trouble: str) -> Condition:
+    def _build_condition(self, plan: RotationPlan | None, trouble: ApiError | None) -> Condition:
         if trouble:
-            return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, trouble)
-        if isinstance(self._given, _SourceFailure):
-            return Condition(CONDITION, False, self._given.reason, self._given.text)
+            return _rejection(trouble)
+        if isinstance(self._given, Condition):
+            return self._given
         if self._composed is None:
             text = "no certificate has been issued yet"
             return Condition(CONDITION, False, Refusal.CERTIFICATE_MISSING, text)
@@ -295,10 +294,27 @@ class CertificateReconciler:
             text = f"the current certificate expired at {leaf.not_after}"
             return Condition(CONDITION, False, Refusal.CERTIFICATE_EXPIRED, text)
         if self._given.kept:
-            return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, self._given.kept)
+            return Condition(CONDITION, False, Refusal.CERTIFICATE_REFUSED, self._given.kept, needs_user=True)
+        if self._is_renewal_overdue(given := self._given.material):
+            text = f"the certificate expires at {given.leaf.not_after}, and has not been renewed"
+            return Condition(CONDITION, True, Refusal.CERTIFICATE_EXPIRING, text)
         if plan is None or plan.is_done or self._composed.material.is_same(self._given.material):
             return Condition(CONDITION, True, "Serving", plan.waiting if plan is not None else "")
         return Condition(CONDITION, True, "Replacing", plan.waiting)
+
+    def _is_renewal_overdue(self, given: TlsKeyMaterial) -> bool:
+        """Return whether the source's certificate is closer to its expiry than any automatic renewal lets it come."""
+        renew_before_s = self._wanted.spec.tls.renew_before.total_seconds()
+        margin_s = min(limits.TLS_EXPIRING_S, renew_before_s / 2, given.lifetime_s / 10)
+        return given.leaf.not_after_s - self._now.timestamp() < margin_s
+
+
+def _failure(reason: Refusal, text: str) -> Condition:
+    return Condition(CONDITION, False, reason, text)
+
+
+def _rejection(error: ApiError) -> Condition:
+    return rejection_condition(CONDITION, Refusal.CERTIFICATE_REFUSED, error)
 
 
 def cas_for_probing(given: TlsKeyMaterial, applied: TlsKeyMaterial) -> frozenset[Ca]:

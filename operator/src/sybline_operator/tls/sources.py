@@ -12,13 +12,13 @@ from typing import Final
 
 from sybline.tls.files import TlsFileError
 from sybline.tls.signing import Authority
-from sybline_operator.cluster.idempotent_apply import apply_if_changed
+from sybline_operator.cluster.idempotent_apply import ForeignObjectError, apply_if_changed
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.event_recorder import EventRecorder
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import certificates
-from sybline_operator.manifests.common import Wanted, belongs_to_cluster
+from sybline_operator.manifests.common import Wanted, belongs_to_cluster, is_secret_for_cluster
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.planning.steps import CertificateStep
 from sybline_operator.tls import self_signed
@@ -70,6 +70,7 @@ class Source:
         match tls.mode:
             case "CertManager":
                 if may_write:
+                    self._check_issued_secret(self._get_secret(self._wanted.names.issued_secret))
                     body = certificates.certificate(self._wanted, self._get_certificate())
                     apply_if_changed(self._api, self._wanted.names, body)
                 return SourceKeyMaterial(self._from_cert_manager())
@@ -137,6 +138,7 @@ class Source:
         names, terms, now = self._wanted.names, self._parameters(), self._now
         ca_found, issued_found = self._get_secret(names.ca_secret), self._get_secret(names.issued_secret)
         authority, request = self._read_ca(ca_found)
+        self._check_ca_secret(ca_found, authority, applied)
         issued, kept = _read_issued_material(issued_found), ""
         if may_write:
             asked = self._wanted.spec.tls.rotate_ca
@@ -160,6 +162,14 @@ class Source:
         if issued is None:
             raise SourceUnusable(Refusal.CERTIFICATE_MISSING, "no certificate has been created yet")
         return SourceKeyMaterial(issued, request, kept)
+
+    def _check_ca_secret(self, found: Json | None, authority: Authority | None, applied: TlsKeyMaterial | None) -> None:
+        """Fail instead of introducing a CA to running members only because of its Secret's name."""
+        names = self._wanted.names
+        if found is None or authority is None or applied is None or is_secret_for_cluster(found, names):
+            return
+        if certificate_id(authority.certificate) not in {ca.mark for ca in applied.authorities}:
+            raise ForeignObjectError("Secret", names.ca_secret, names)
 
     def _read_ca(self, found: Json | None) -> tuple[Authority | None, str]:
         if found is None:
@@ -194,23 +204,22 @@ class Source:
     def _issue_member_certificate(
         self, authority: Authority, terms: CertificateParameters, found: Json | None
     ) -> TlsKeyMaterial:
-        """Issue a member certificate from `authority`, and store it in a Secret.
-
-        The existing Secret `found` is overwritten only if the operator or cert-manager created it for this cluster.
-        """
-        names = self._wanted.names
-        if found is not None:
-            ordered_as = _annotations(found).get(CERT_MANAGER_ANNOTATION)
-            if ordered_as != names.certificate:
-                self._check_operator_owns(found, names.issued_secret)
+        """Issue a member certificate from `authority`, and store it in a Secret. `found` is the existing one."""
+        self._check_issued_secret(found)
         made = self_signed.issue_member_certificate(authority, terms, self._now)
         create_or_update(self._api, certificates.issued_secret(self._wanted, made.to_data()), found)
         return made
 
+    def _check_issued_secret(self, found: Json | None) -> None:
+        """Fail unless the operator or cert-manager created this Secret for this cluster, since both overwrite it."""
+        names = self._wanted.names
+        if found is not None and _annotations(found).get(CERT_MANAGER_ANNOTATION) != names.certificate:
+            self._check_operator_owns(found, names.issued_secret)
+
     def _check_operator_owns(self, found: Json, name: str) -> None:
         """Fail instead of overwriting a Secret that the operator did not create, because its key would be lost."""
         if not belongs_to_cluster(found, self._wanted.names):
-            raise SourceUnusable(Refusal.CERTIFICATE_REFUSED, _describe_foreign_secret(name))
+            raise SourceUnusable(Refusal.FOREIGN_OBJECT, _describe_foreign_secret(name))
 
     def _parameters(self) -> CertificateParameters:
         tls, names = self._wanted.spec.tls, self._wanted.names

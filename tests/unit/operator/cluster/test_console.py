@@ -134,7 +134,7 @@ NO_IMAGE = pod(state={"waiting": {"reason": "ErrImagePull"}})
         (QUOTA, [], False, "ConsoleUnavailable", "must specify limits.memory"),
         ({}, [NO_IMAGE], False, "ConsoleUnavailable", "ImagePullBackOff: x:1"),
         ({}, [pod("2026-01-01T00:00:00Z")], False, "ConsoleUnavailable", "kubectl describe pod"),
-        ({"readyReplicas": 1, "updatedReplicas": 1, "replicas": 2}, [NO_IMAGE], True, "ConsoleUpdating", "x:1"),
+        ({"readyReplicas": 1, "updatedReplicas": 1, "replicas": 2}, [NO_IMAGE], True, "ConsoleUnavailable", "x:1"),
     ],
 )
 def test_condition_reflects_the_deployment_status(

@@ -90,7 +90,7 @@ def test_unchanged_pod_monitor_is_not_reapplied_and_the_monitored_condition_stay
 )
 def test_monitored_condition_is_false_until_members_are_scraped(members: list[Json], who: str) -> None:
     fact = keep(Server(200), *members)
-    assert (fact.is_true, fact.reason) == (False, "NotScraped")
+    assert (fact.is_true, fact.reason) == (False, "ScrapesMissed" if members else "NotScraped")
     assert f"has not scraped {who} recently" in fact.message
 
 

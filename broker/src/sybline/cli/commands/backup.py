@@ -28,7 +28,7 @@ The guide is docs/operations/backup.md.
 """
 _BACKUP_EXAMPLES: Final = """\
 examples:
-  sybline backup --to /backups/orders --keep 14
+  sybline backup --to /backups/orders --keep-for 1d --keep-daily 14
   sybline backup --to s3://backups/orders --server a:2221 --server b:2221 --server c:2221
   sybline backup list --from s3://backups/orders
   sybline backup verify --from s3://backups/orders --backup all
