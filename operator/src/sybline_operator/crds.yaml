@@ -467,9 +467,8 @@ spec:
                         minLength: 1
                         maxLength: 253
                   scopePermissions:
-                    description: Whether scopes give permissions. Otherwise only groups and bound users do.
+                    description: Whether scopes give permissions. Otherwise only groups and bound users do. Defaults to false.
                     type: boolean
-                    default: true
                   scopePrefix:
                     description: Prefix of the scopes, or none. Defaults to the audience and a dot.
                     type: string
@@ -1449,8 +1448,8 @@ spec:
                         minLength: 1
                         maxLength: 253
                       https:
-                        description: Accepts logins over HTTPS only. Set it if the certificate comes from an annotation or
-                          a load balancer; tlsSecretName implies it.
+                        description: Accepts logins over HTTPS only. Defaults to true, which tlsSecretName enforces. Set it
+                          to false only on a network that you trust.
                         type: boolean
                       className:
                         description: IngressClass. Defaults to the default class.
@@ -1458,8 +1457,7 @@ spec:
                         minLength: 1
                         maxLength: 253
                       tlsSecretName:
-                        description: Secret with the certificate for the host. The console then accepts logins over HTTPS
-                          only.
+                        description: Secret with the certificate for the host.
                         type: string
                         minLength: 1
                         maxLength: 253
@@ -1603,14 +1601,15 @@ spec:
                       then wakes only if the annotation sybline.io/discard-final-backup has that backup's id.
                     type: boolean
                   keep:
-                    description: Number of backups to keep, scheduled and requested ones together. Those of a cluster that
-                      this one was restored from are never deleted.
+                    description: Number of newest backups to keep, scheduled and requested ones together. Those of a cluster
+                      that this one was restored from are never deleted.
                     type: integer
                     default: 14
                     minimum: 1
                     maximum: 10000
                   keepFor:
-                    description: Also keeps every backup that is younger than this, such as 30d.
+                    description: Also keeps every backup that is younger than this, such as 30d. Defaults to 1d, unless keep
+                      is below 14.
                     type: string
                     pattern: ^[1-9][0-9]{0,4}[dh]$
                   keepHourly:
@@ -1619,7 +1618,8 @@ spec:
                     minimum: 1
                     maximum: 1000
                   keepDaily:
-                    description: Also keeps one backup for each of the last so many days, in UTC.
+                    description: Also keeps one backup for each of the last so many days, in UTC. Defaults to 14, unless keep
+                      is below 14.
                     type: integer
                     minimum: 1
                     maximum: 1000
@@ -2013,11 +2013,11 @@ spec:
                         description: Digest of the spec.backup.s3 that it used.
                         type: string
               finalBackup:
-                description: While this is present, clients cannot connect.
+                description: The progress of a move. After the phase Preparing, clients cannot connect.
                 type: object
                 properties:
                   phase:
-                    description: Disconnecting, BackingUp or Completed.
+                    description: Preparing, Disconnecting, BackingUp or Completed.
                     type: string
                   since:
                     description: When this phase began.

@@ -432,7 +432,7 @@ spec:
     metadata:
       annotations:
         sybline.io/store: fa6952cc249a008b
-        sybline.io/template: 5adb3a833c7114a6
+        sybline.io/template: 108621134f54eba6
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/managed-by: sybline-operator
@@ -456,9 +456,9 @@ spec:
           - args:
             - backup
             - --to=s3://backups/orders
-            - --keep=12
+            - --keep=14
             - --rate=64
-            - --keep-hourly=24
+            - --keep-for=1d
             - --keep-daily=14
             - --server=orders-0.orders-peers.shop.svc:2221
             - --server=orders-1.orders-peers.shop.svc:2221

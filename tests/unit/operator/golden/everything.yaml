@@ -586,7 +586,7 @@ spec:
     metadata:
       annotations:
         sybline.io/store: 2bd869ffa2330889
-        sybline.io/template: a81c9ee5d2d5e2bf
+        sybline.io/template: 3a599ed517d25154
       labels:
         app.kubernetes.io/component: broker
         app.kubernetes.io/managed-by: sybline-operator
@@ -622,6 +622,8 @@ spec:
             - --to=s3://backups/orders
             - --keep=14
             - --rate=64
+            - --keep-for=1d
+            - --keep-daily=14
             - --server=orders-0.orders-peers.shop.svc:2221
             - --server=orders-1.orders-peers.shop.svc:2221
             - --server=orders-2.orders-peers.shop.svc:2221
