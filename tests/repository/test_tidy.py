@@ -206,6 +206,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/dramatiq/job_ends.py",  # It logs the error of a hook, as dramatiq does.
         "broker/src/sybline/dramatiq/orphans.py",  # It logs the error of a backend.
         "broker/src/sybline/client/amqp_workers/resuming.py",  # It retries, and then logs the error.
+        "broker/src/sybline/client/amqp_workers/outages.py",  # It retries, or raises the error again.
         "broker/src/sybline/tracing.py",  # It records the error of any handler, and raises it again.
         "broker/src/sybline/state_machine/machine.py",
         "broker/src/sybline/replication/state_check.py",

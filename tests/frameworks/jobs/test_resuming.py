@@ -24,7 +24,7 @@ CELERY = "celery -A celery_resuming:app worker -n one@here -l INFO"
 WORKERS = {
     "prefork": f"{CELERY} -c 3",
     "threads": f"{CELERY} -P threads -c 3",
-    "gevent": f"{CELERY} -P gevent -c 3 --without-heartbeat",
+    "gevent": f"{CELERY} -P gevent -c 3",
     "solo": f"{CELERY} -P solo -c 1",
     "dramatiq": "dramatiq dramatiq_resuming --processes 1 --threads 3",
 }
@@ -210,6 +210,7 @@ async def test_jobs_start_once_while_the_pool_replaces_its_processes(tmp_path: P
 @pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
 async def test_reset_starts_no_second_copy_in_the_same_worker(tmp_path: Path, kind: str, monkeypatch) -> None:
     monkeypatch.setenv("ATTEMPTS", "5")
+    monkeypatch.setenv("GRACE", "0s")
     async with working(tmp_path, kind) as scene:
         await scene.start_jobs("long", "brief")
         scene.path.is_down = True
@@ -229,7 +230,8 @@ async def test_reset_starts_no_second_copy_in_the_same_worker(tmp_path: Path, ki
 
 
 @pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
-async def test_worker_does_not_fail_its_running_job_as_an_orphan(tmp_path: Path, kind: str) -> None:
+async def test_worker_does_not_fail_its_running_job_as_an_orphan(tmp_path: Path, kind: str, monkeypatch) -> None:
+    monkeypatch.setenv("GRACE", "0s")
     async with working(tmp_path, kind) as scene:
         await scene.start_jobs("long")
         scene.path.reset()
@@ -240,8 +242,7 @@ async def test_worker_does_not_fail_its_running_job_as_an_orphan(tmp_path: Path,
 
 
 @pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
-async def test_grace_lets_a_job_outlast_a_reset(tmp_path: Path, kind: str, monkeypatch) -> None:
-    monkeypatch.setenv("GRACE", "1m")
+async def test_default_grace_lets_a_job_outlast_a_reset(tmp_path: Path, kind: str) -> None:
     async with working(tmp_path, kind) as scene:
         await scene.start_jobs("long")
         scene.path.reset()

@@ -28,13 +28,14 @@ USED: Final = {
         "mark_as_revoked(task_id,reason,request,*) mark_as_failure(task_id,exc,*) mark_as_retry(task_id,*) "
         "apply_chord(header_result_args,*) on_chord_part_return(request,state,*) chord_error_from_stack(callback,exc)",
         "celery.app.control:Control": "broadcast(command,arguments,destination,connection,reply,*)",
-        "celery.backends.base:KeyValueStoreBackend": "_get_task_meta_for(task_id,*)",
+        "celery.backends.base:KeyValueStoreBackend": "_get_task_meta_for(task_id,*) _set_with_state(key,value,*)",
         "celery.canvas:Signature": "apply(args,kwargs,*) clone(args,kwargs,*)",
         "kombu:Producer": "publish(body,*)",
         "kombu.pidbox:Mailbox": "producer_or_acquire(*)",
         "kombu.transport.pyamqp:Transport": "verify_connection(connection) register_with_event_loop(connection,loop)",
         "amqp:Connection": "dispatch_method(method_sig,payload,content) drain_events(timeout) blocking_read(timeout) "
-        "send_method(sig,format,args,*)",
+        "send_method(sig,format,args,*) Transport(host,*)",
+        "amqp.transport:SSLTransport": "_wrap_socket(sock,context,*)",
     },
     "worker": {
         "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback)",
@@ -44,7 +45,8 @@ USED: Final = {
         "celery.concurrency.prefork:TaskPool": "_pool",
         "celery.concurrency.asynpool:AsynPool": "_cache _active_writers _writer _scheduled_for _sentinel_poll",
         "celery.bootsteps:Blueprint": "start(parent)",
-        "billiard.pool:ApplyResult": "_accepted",
+        "billiard.pool:ApplyResult": "_accepted _soft_timeout _time_accepted _timeout _timeout_callback _worker_pid",
+        "celery.worker.pidbox:gPidbox": "loop(c)",
         "celery.events.dispatcher:EventDispatcher": "send(type,*)",
         "celery.worker.request:Request": "on_timeout(soft,timeout) on_failure(exc_info,*) reject(requeue) "
         "send_event(type,*) _apply_result",

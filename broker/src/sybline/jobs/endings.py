@@ -8,7 +8,7 @@ class Ending(Flag):
 
     USUAL = 0
     UNSTARTED = auto()  # It was expired, revoked or unknown, so it returns its tokens (F-15).
-    UNSTORED = auto()  # The result backend has failed, so its dead letter is an orphan (N-13).
+    UNSTORED = auto()  # Its dead letter is an orphan (N-13). Our own workers wait for their backend instead.
 
     @property
     def names(self) -> list[str]:

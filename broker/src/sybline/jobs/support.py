@@ -1,7 +1,7 @@
 """What a job framework needs from its broker, and the texts for when that is missing."""
 
-import shlex
-from collections.abc import Mapping
+import logging
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Any, Final
 
@@ -13,11 +13,13 @@ from sybline.amqp_codec.extensions import (
     KEEP_LIMITS_ARGUMENT,
     RESUME_CAPABILITY,
 )
-from sybline.jobs.queue_limits import LimitsRequest
+from sybline.jobs.queue_limits import LimitsRequest, explain_missing_limits
 from sybline.queue_options import BY_NAME
 from sybline.util.durations import write_duration
+from sybline.util.shell import format_command
 
 _TOO_OLD: Final = "this application needs Sybline 0.11.0 or later on all members; see `sybline members list`"
+log = logging.getLogger(__name__)
 
 
 class UnsupportedBrokerError(RuntimeError):
@@ -54,8 +56,26 @@ def job_defaults_arguments(history_ms: int | None, request: LimitsRequest | None
     return arguments | ({} if history_ms is None else {JOB_HISTORY_ARGUMENT: history_ms})
 
 
+def apply_job_defaults(
+    queue: str,
+    vhost: str,
+    history_ms: int | None,
+    request: LimitsRequest,
+    declare: Callable[[dict[str, object]], Exception | None],
+) -> str:
+    """Prepare a worker's queue, and return why it must not be consumed, or "". `declare` returns the broker's error."""
+    if (error := declare(job_defaults_arguments(history_ms, request))) is None:
+        return ""
+    if history_ms is not None and declare(job_defaults_arguments(None, request)) is None:
+        log.warning("The queue %s did not get the history in this application's code: %s", queue, error)
+        return ""
+    if request.limits:
+        return explain_missing_limits(queue, error)
+    return explain_missing_defaults(queue, vhost, error, history_ms)
+
+
 def explain_missing_defaults(queue: str, vhost: str, error: BaseException, history_ms: int | None = None) -> str:
-    """Return the warning of a worker that could not give a queue the job defaults."""
+    """Return the error of a worker that could not give a queue the job defaults, and so does not consume it."""
     command = ["sybline", "queues", "update", queue, "--job-defaults"]
     if f"'{(letters := queue + limits.DEAD_LETTER_SUFFIX)}' exists" in str(error):  # AMQP has no code for this reason.
         command[-1:] = "--dead-letter-routing-key", letters
@@ -64,6 +84,6 @@ def explain_missing_defaults(queue: str, vhost: str, error: BaseException, histo
     if vhost not in ("", "/"):
         command += "--vhost", vhost
     return (
-        f"The queue {queue} did not get the job defaults: {error}. Without them, failed jobs may be deleted, and each "
-        f"tenant may run one job at a time. Have an administrator run this, and restart a worker: {shlex.join(command)}"
+        f"This worker does not consume the queue {queue} until that has the job defaults, because failed jobs could be "
+        f"deleted: {error}. Have an administrator run: {format_command(*command)}"
     )

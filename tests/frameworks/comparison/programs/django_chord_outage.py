@@ -4,8 +4,9 @@ It reports each end as a worker does, so it needs no broker.
 """
 
 import itertools
-import json
 import logging
+import time
+from contextlib import ExitStack
 from types import SimpleNamespace
 
 import celery
@@ -19,9 +20,8 @@ from refusing_database import NAME, PORT, Outage
 
 import sybline.celery
 from sybline.celery.application import chords
-from sybline.celery.application.workers import given_up
-from sybline.celery.application.workers.result_guards import renew_django_connections
-from sybline.jobs.orphans import CAUSE_HEADER
+from sybline.celery.application.workers import result_guards
+from sybline.client.amqp_workers import outages
 
 database = {"HOST": "127.0.0.1", "PORT": PORT, "NAME": NAME, "USER": "postgres"}
 settings.configure(
@@ -64,43 +64,34 @@ def build_request(place, name):
 
 
 ENDINGS = {
-    "succeeded": (given_up.SUCCEEDED_TEXT, lambda request: backend.mark_as_done(request.id, 1, request)),
-    "failed": ("LookupError", lambda request: backend.mark_as_failure(request.id, LookupError(), request=request)),
-    "revoked": (given_up.REVOKED_TEXT, lambda request: backend.mark_as_revoked(request.id, "", request)),
+    "succeeded": lambda request: backend.mark_as_done(request.id, 1, request),
+    "failed": lambda request: backend.mark_as_failure(request.id, LookupError(), request=request),
+    "revoked": lambda request: backend.mark_as_revoked(request.id, "", request),
 }
 
 
-def end_during_outage(request, ending, statement, *, is_orphan):
-    """Return whether the end had that many statements."""
-    (cause, end), error = ENDINGS[ending], None
+def end_during_outage(request, ending, statement):
+    """Return whether the end had that many statements. The database returns in the worker's first pause."""
 
     def execute(run, *values):
         outage.before_statement()
         return run(*values)
 
-    try:
-        with Outage(statement) as outage, db.connection.execute_wrapper(execute):
-            end(request)
-    except db.Error as raised:
-        error = raised
-    renew_django_connections()
-    if error and is_orphan:
-        headers = {"id": request.id, "task": work.name, "group": request.group, CAUSE_HEADER: cause}
-        payload = json.loads(json.dumps([[], {}, {"chord": request.chord, "chain": request.chain}]))
-        assert given_up.end_orphan(
-            app, SimpleNamespace(headers=headers, payload=payload, properties={}, delivery_info={})
-        )
-    elif error:
-        backend.mark_as_failure(request.id, error, request=request)
+    with ExitStack() as down, db.connection.execute_wrapper(execute), result_guards.waiting():
+        outage = down.enter_context(Outage(statement))
+        outages.time = SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: down.close())
+        ENDINGS[ending](request)
+    result_guards.renew_django_connections()
     return outage.has_begun
 
 
-def sweep(place, ending, *, is_orphan):
+def sweep(place, ending):
     for statement in itertools.count():
-        request, body = build_request(place, f"{place}-{ending}-{is_orphan}-{statement}")
-        was_interrupted = end_during_outage(request, ending, statement, is_orphan=is_orphan)
-        if sent.count(body) + (backend.get_state(body) == "FAILURE") != 1:
-            print(f"{body} was sent {sent.count(body)} times, and is {backend.get_state(body)}")
+        request, body = build_request(place, f"{place}-{ending}-{statement}")
+        was_interrupted = end_during_outage(request, ending, statement)
+        found = sent.count(body), backend.get_state(body)
+        if found != ((1, "PENDING") if ending == "succeeded" else (0, "FAILURE")):
+            print(f"{body} was sent {found[0]} times, and is {found[1]}")
         if not was_interrupted:
             assert statement > 5
             return
@@ -122,9 +113,8 @@ def end_twice_at_once():
 
 
 for each in ENDINGS:
-    sweep("part", each, is_orphan=True)
-sweep("link", "failed", is_orphan=True)
-sweep("link", "revoked", is_orphan=True)
-sweep("nested", "failed", is_orphan=True)
-sweep("part", "succeeded", is_orphan=False)
+    sweep("part", each)
+sweep("link", "failed")
+sweep("link", "revoked")
+sweep("nested", "failed")
 end_twice_at_once()

@@ -209,17 +209,10 @@ def process_dies_before_it_sends_the_body():
     assert take_bodies() == [[0, 1]]
 
 
-def wait_for_counts():
-    for each in threading.enumerate():
-        if each.name == "sybline chord part":
-            each.join()
-
-
 def part_is_killed_for_good_while_it_is_counted():
     """As by a time limit. The chord may count the stored success or the failure."""
     last = Context(kill_before_the_body())
     app.backend.mark_as_failure(last.id, TimeoutError(), request=last)
-    wait_for_counts()
     state = app.AsyncResult(last.chord["options"]["task_id"]).state
     assert (take_bodies(), state) in (([], "FAILURE"), ([[0, 1]], "PENDING"))
 
@@ -228,7 +221,6 @@ def success_of_a_dead_process_is_counted_once():
     last = Context(kill_before_the_body())
     for _ in range(2):
         chords.count_lost_part(app.backend, last, app.AsyncResult(last.id).result)
-    wait_for_counts()
     assert take_bodies() == [[0, 1]]
 
 

@@ -13,10 +13,11 @@ from sybline.jobs import orphans, unknown_jobs
 orphans.POLL_S, unknown_jobs.WAIT_MS = 0.2, 0
 app = Celery(broker=os.environ["BROKER_URL"], backend=os.environ["RESULTS_URL"])
 sybline.celery.setup(app, queues={"limited": {"rate_limit": "1/h", "rate_burst": 1}})
-app.conf.update(task_default_queue="jobs")
+LIMIT_S = float(os.environ["TIME_LIMIT_S"])
+app.conf.update(task_default_queue="jobs", task_track_started=True, task_time_limit=LIMIT_S)
 
 
-@app.task(bind=True)
+@app.task(bind=True, soft_time_limit=LIMIT_S - 0.5)
 def work(self, name):
     note("ran", name)
     while not Path("released").exists():
@@ -24,7 +25,16 @@ def work(self, name):
     if name == "failing":
         raise LookupError(name)
     if name == "retried" and not self.request.retries:
-        raise self.retry(countdown=3600, ignore_result=True)  # With gevent, Celery would subscribe to its result.
+        raise self.retry(countdown=0)
+    return object() if name == "unserializable" else name
+
+
+@app.task(bind=True, time_limit=1)
+def endless(self):
+    self.update_state(state="PROGRESS")
+    note("ran", "on")
+    while True:
+        self.update_state(state="PROGRESS")
 
 
 @app.task

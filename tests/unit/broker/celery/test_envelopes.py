@@ -138,7 +138,7 @@ async def test_argument_that_the_transport_has_ignored_is_rejected_until_the_que
 
 def test_orphan_gets_its_failure() -> None:
     consumer = Mock(app=(app := new_app(backend="cache+memory://")), resumer=Mock(leases=WorkerLeases()))
-    consumer.call_soon = lambda function, *values: function(*values)
+    consumer.endings.submit = lambda call: call()
     channel = consumer.task_consumer.channel
     consumer.task_consumer.accept, channel.events = {"application/json"}, {"basic_return": set()}
     channel.message_to_python = pyamqp.Message

@@ -39,3 +39,17 @@ def test_orphan_is_tried_again_until_its_chain_has_failed_and_calls_its_error_ca
         assert not end_orphan(app, message)
     assert end_orphan(app, message)
     assert (app.AsyncResult(link_id).state, calls) == ("FAILURE", [([7], {"to": "ann"})])
+
+
+def test_orphan_whose_value_an_earlier_release_has_lost_is_not_undone() -> None:
+    app, link_id = Celery(backend="cache+memory://", set_as_current=False), uuid()
+    dependents = {"chain": [app.signature("next", task_id=link_id)], "errbacks": [app.signature("refund")]}
+    cause = "the task has succeeded, but the result backend could not store its result"
+    headers = {"id": uuid(), "task": "job", "x-sybline-unstored": cause}
+    message = Message(json.dumps([[], {}, dependents]), headers=headers, content_type="application/json")
+    with patch.object(app.backend, "_call_task_errbacks") as errbacks:
+        assert not end_orphan(app, message, keep_claim=lambda: False)
+        assert app.AsyncResult(headers["id"]).state == "PENDING"
+        assert end_orphan(app, message)
+    assert (str(app.AsyncResult(headers["id"]).result), app.AsyncResult(link_id).state) == (cause, "PENDING")
+    assert not errbacks.called

@@ -57,8 +57,9 @@ def test_new_token_is_written_by_the_loop_that_reads_the_connection(monkeypatch)
     """A write from the keepalive thread could corrupt the state of TLS."""
     monkeypatch.setattr(WatchedConnection, "_inherited", base := Mock(), raising=False)
     connection, keepalive = WatchedConnection(), Keepalive(acks := AckQueue(hub=MagicMock()))
-    connection.connected, connection.frame_writer = True, Mock()
+    connection.connected, connection.frame_writer, connection.heartbeat = True, Mock(), 0
     keepalive.watch(connection)
+    keepalive.close()
     connection.read_token = lambda: "new"
     keepalive._tick(is_blocked=False)
     assert not base.send_method.called

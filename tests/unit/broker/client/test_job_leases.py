@@ -182,7 +182,7 @@ def test_resumer_repeats_a_verdict_after_its_error_text_and_resumes_nothing_once
     assert connection.mock_calls[2:] == [
         call.declare("amq.sybline.error", arguments={"delivery-tag": 7, "error": "KeyError"}),
         call.settle(7, "reject"),
-        call.declare("amq.sybline.resume", {"grace": 0, "release": [], "connections": []}),
+        call.declare("amq.sybline.resume", {"grace": 5000, "release": [], "connections": []}),
         call.close(),
     ]
     assert (thread.start.call_count, thread.join.called, "may run again" in caplog.text) == (1, is_closing, False)

@@ -2,8 +2,12 @@
 
 from typing import Any
 
-from sybline.celery.application.workers.result_guards import ResultGuard
-from sybline.celery.application.workers.result_keys import KeyFreeing, has_key
+from celery.backends.base import Backend
+
+from sybline.celery.application.senders.results import ResultSending
+from sybline.celery.application.workers.result_guards import ResultGuard, is_received, outlast
+from sybline.celery.application.workers.result_keys import KeyFreeing
+from sybline.celery.application.workers.time_limits import start_clock
 from sybline.celery.mixins import extend
 
 
@@ -11,7 +15,18 @@ class JobBackend(KeyFreeing, ResultGuard):
     """What a worker needs of a result backend."""
 
 
+class _OwnBackend(ResultSending, JobBackend):
+    """That of one task."""
+
+
+def guard_backend(backend: object) -> None:
+    """Extend a task's own result backend. That of the application has the mixins already."""
+    if isinstance(backend, Backend) and not isinstance(backend, JobBackend):
+        extend(backend, _OwnBackend)
+
+
 def on_task_prerun(task: Any, **_: Any) -> None:
-    """Extend a task's own result backend. That of the application has the mixin already."""
-    if has_key(task.request) or (task.request.chord and isinstance(task.app.backend, JobBackend)):
-        extend(task.backend, JobBackend)
+    """Prepare the run of a received task. Its backend may be its own, and may connect when it is created."""
+    if is_received(task.request) and hasattr(task.app, "sybline_options"):
+        start_clock(task.request)
+        guard_backend(outlast(lambda: task.backend, task.request.id))

@@ -3,17 +3,19 @@
 Celery still counts the parts and sends the body. This module only decides which calls reach it.
 """
 
+import copy
 import logging
 import sys
 import threading
 import time
+import traceback
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, cast
 from weakref import WeakValueDictionary
 
 import celery
@@ -24,17 +26,20 @@ from celery.utils.functional import maybe_list
 from kombu.utils.compat import detect_environment
 
 from sybline.celery.mixins import Extension, extend
+from sybline.client.amqp_workers.outages import is_outage, outlast_outage
 
 _REDIS: Final = "celery.backends.redis"
 _DJANGO: Final = "django_celery_results.backends.database"
 _SQLALCHEMY: Final = "celery.backends.database"
 _GUARDED: Final = (_REDIS, _DJANGO, _SQLALCHEMY)
+_CLIENTS: Final = ("redis.", "django.db.", "sqlalchemy.")
 _LEASE_S: Final = 20  # A process that dies while it counts a part delays the chord for this long.
 _WAIT_MAX_S: Final = 900.0
 _POLL_S: Final = 0.2
 _IDS_PER_QUERY: Final = 500  # SQLite and Oracle limit them.
 _held_polls: ContextVar[list[Callable[[], object]] | None] = ContextVar("held_polls", default=None)
 _is_repeated: ContextVar[bool] = ContextVar("is_repeated", default=False)
+_count_again: ContextVar[Callable[[], Any] | None] = ContextVar("count_again", default=None)
 _body_locks: WeakValueDictionary[str, Any] = WeakValueDictionary()
 log = logging.getLogger(__name__)
 
@@ -67,7 +72,31 @@ def repeating_report() -> Iterator[None]:
         _is_repeated.reset(token)
 
 
-def _is_django_error(error: object) -> bool:
+def sending_body_once(backend: Any, request: Any) -> Any:
+    """Return a copy of a part's request for reports that may be repeated, also after one has sent the body."""
+    if not (_is_guarded(backend) and request.chord):
+        return request
+    copied, sent = copy.copy(request), list[Any]()
+    body = copied.chord = maybe_signature(dict(request.chord), app=backend.app)
+    send = body.delay
+
+    def send_once(*values: Any) -> Any:
+        if not sent:
+            sent.append(send(*values))
+        return sent[0]
+
+    body.delay = send_once
+    return copied
+
+
+def _has_backend_failed(error: BaseException | None) -> bool:
+    """A part's own error may be of the same class, but it has none of the client's frames."""
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error and error.__traceback__)]
+    return error is not None and any(each.startswith(_CLIENTS) for each in modules) and is_outage(error)
+
+
+def is_django_error(error: object) -> bool:
+    """Return whether one of Django's databases has raised an error."""
     return (db := sys.modules.get("django.db")) is not None and isinstance(error, db.Error)
 
 
@@ -85,6 +114,10 @@ class ChordCounting(Extension):
 
     def chord_error_from_stack(self, callback: Any, exc: BaseException | None = None) -> Any:
         """Fail a body, and also what waits for it. Celery forgets an outer chord, and before 5.7 the later links."""
+        if _has_backend_failed(error := sys.exception()):  # Celery takes an outage for the failure of a part.
+            if (count_again := _count_again.get()) is not None:
+                return count_again()  # If this raised, Celery would delete the chord's size in Redis.
+            raise cast("Exception", error)
         waiting = list(_list_waiting(callback)) if _is_guarded(self) and exc is not None else []
         if not _is_from(self, _SQLALCHEMY):  # There Celery itself fails both chords.
             _leave_errbacks_to_outer_chords(callback, waiting)
@@ -96,7 +129,7 @@ class ChordCounting(Extension):
 
     def mark_as_failure(self, task_id: str, exc: Any, *values: Any, **options: Any) -> Any:
         """If the backend raises at a task's end, Celery reports that error as the task's failure."""
-        with repeating_report() if _is_django_error(exc) else nullcontext():
+        with repeating_report() if is_django_error(exc) else nullcontext():
             outcome = self._inherited.mark_as_failure(task_id, exc, *values, **options)
             links = getattr(options.get("request"), "chain", None)
             if _is_repeated.get() and _is_guarded(self) and isinstance(links, list):
@@ -119,7 +152,7 @@ class ChordCounting(Extension):
     def on_chord_part_return(self, request: Any, state: str, *values: Any, **options: Any) -> Any:
         count = partial(self._inherited.on_chord_part_return, request, state, *values, **options)
         if request.id and request.group and _is_from(self, _REDIS):
-            return _RedisPart(self, request).count_once(count, may_wait=state == states.SUCCESS)
+            return _RedisPart(self, request).count_once(count)
         if request.id and request.group and _is_from(self, _DJANGO):
             return _count_in_django(self, request, count)
         return count()
@@ -161,7 +194,7 @@ def count_lost_part(backend: Any, request: Any, result: Any) -> None:
     if _is_from(backend, _REDIS):
         unguarded = backend._inherited if isinstance(backend, ChordCounting) else backend
         count = partial(unguarded.on_chord_part_return, request, states.SUCCESS, result)
-        _RedisPart(backend, request).count_once(count, may_wait=False)
+        _RedisPart(backend, request).count_once(count)
     elif _is_from(backend, _DJANGO) and isinstance(backend, ChordCounting):
         backend.on_chord_part_return(request, states.SUCCESS, result)
 
@@ -176,22 +209,9 @@ class _RedisPart:
         self._marks, self._lease = self._key(".parts"), self._key(f".lease.{self._name}")
         self._results = self._key(".j")  # Celery deletes it once the body is sent.
 
-    def count_once(self, count: Callable[[], Any], *, may_wait: bool) -> Any:
-        """A worker's main process reports parts too, and may not wait for a child that it is about to kill."""
-        if may_wait:
-            return self._count_within(count, _WAIT_MAX_S)
-        if self._take_lease():
-            return self._count(count)
-        # The message is acked meanwhile, so the worker's exit waits for this thread. A dead run's lease ends in time.
-        waiting = partial(self._count_within, count, 2 * _LEASE_S)
-        threading.Thread(target=waiting, name="sybline chord part", daemon=False).start()
-        return None
-
-    def _take_lease(self) -> object:
-        return self._client.set(self._lease, 1, nx=True, ex=_LEASE_S)
-
-    def _count_within(self, count: Callable[[], Any], timeout_s: float) -> Any:
-        if _wait_for(self._take_lease, timeout_s):
+    def count_once(self, count: Callable[[], Any]) -> Any:
+        """The lease of a run that has died ends in time."""
+        if _wait_for(partial(self._client.set, self._lease, 1, nx=True, ex=_LEASE_S), _WAIT_MAX_S):
             return self._count(count)
         log.warning("Another run of the task %s is reporting to its chord, so this one does not", self._id)
         return None
@@ -202,9 +222,14 @@ class _RedisPart:
                 if int(self._client.hget(self._marks, self._name) or 0):
                     return None
                 self._undo_interrupted_count()
-            outcome = count()
+            with _count_again.set(partial(outlast_outage, partial(self._repeat, count), self._id)):
+                outcome = count()
             self._client.hset(self._marks, self._name, 1)
             return outcome
+
+    def _repeat(self, count: Callable[[], Any]) -> Any:
+        self._undo_interrupted_count()
+        return count()
 
     @contextmanager
     def _keeping_lease(self) -> Iterator[None]:
@@ -213,7 +238,7 @@ class _RedisPart:
 
         def renew() -> None:
             while not has_ended.wait(_LEASE_S / 4):
-                self._client.expire(self._lease, _LEASE_S)
+                outlast_outage(partial(self._client.expire, self._lease, _LEASE_S), self._id)
 
         threading.Thread(target=renew, name="sybline chord lease", daemon=True).start()
         try:

@@ -74,13 +74,14 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
     def create(self, worker: Any) -> None:
         # A pool such as celery-aio-pool replaces functions that Celery's consumer binds, so that is imported only now.
         from sybline.celery.application.workers.consuming import JobConnection, JobConsumer
+        from sybline.celery.application.workers.green import GreenConnections
         from sybline.celery.application.workers.locks import Mailbox
         from sybline.celery.application.workers.orphans import Orphans
         from sybline.celery.revocations.worker import RevokedTasks
 
         patches.check("worker")
         worker.consumer_cls = with_mixin(with_mixin(worker.consumer_cls, EventBatching), JobConsumer)
-        worker.app.steps["consumer"].update((JobConnection, Mailbox, Orphans, RevokedTasks))
+        worker.app.steps["consumer"].update((GreenConnections, JobConnection, Mailbox, Orphans, RevokedTasks))
         warn_of_unknown_queues(worker.app)
         for text in defaults.list_voided_guarantees(worker):
             log.warning("A setting overrides sybline.celery.setup: %s", text)

@@ -4,12 +4,14 @@ import logging
 import random
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from celery import bootsteps
 from celery.worker.consumer import Control
 from kombu.utils.json import dumps
 
+from sybline.celery.application.workers.background import BackgroundCalls
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import RevokedKeys, decode_record, keys_of_command
 from sybline.celery.revocations.sending import signs_messages, store_revocation
@@ -42,6 +44,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         self._consumer, consumer.revocations = consumer, self
         self._stored, self._unstored = RevokedKeys(), RevokedKeys()
         self._stream: RevocationStream | None = None
+        self._writes = BackgroundCalls("sybline revocations")
         self._timer: Any = None
         self._failures = self._next_offset = 0
         self._last_record: bytes | None = None
@@ -53,7 +56,11 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
     def create(self, consumer: Any) -> None:
         for step in consumer.steps:
             if isinstance(step, Control):
-                extend(step.box.node, _Node).on_revocation = self._on_command
+                node = extend(step.box.node, _Node)
+                node.on_revocation, node.on_listen = (
+                    self._on_command,
+                    partial(consumer.call_soon, self._follow_if_created),
+                )
 
     def start(self, consumer: Any) -> None:
         self._timer = None  # Celery drops its timers with a connection.
@@ -71,6 +78,7 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
 
     def shutdown(self, consumer: Any) -> None:
         self.stop(consumer)
+        self._writes.close()
         self._store(self._unstored)
 
     def covers(self, request: Any) -> bool:
@@ -118,13 +126,17 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
             )
 
     def _store_in_background(self) -> None:
-        batch, written = dict(self._unstored), dict[str, float]()  # The thread gets a copy, and reports in `written`.
+        batch = dict(self._unstored)  # The thread gets a copy.
 
         def write() -> None:
-            if self._store(batch):
-                written.update(batch)
+            written = {}
+            try:
+                written = batch if self._store(batch) else {}
+            finally:
+                self._consumer.call_soon(self._on_written, written)
+                self._consumer.acks.wake_loop()
 
-        self._consumer.background.run(write, lambda: self._consumer.call_soon(self._on_written, written))
+        self._writes.submit(write)
 
     def _on_written(self, written: dict[str, float]) -> None:
         for key, at_s in written.items():
@@ -135,6 +147,9 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
         self._timer, self._failures = None, self._failures + 1 if has_failed else 0
         if self._unstored and self._failures < _ATTEMPTS:
             self._schedule(_RETRY_S if self._failures else random.uniform(*_STORE_AFTER_S))
+        self._follow_if_created()
+
+    def _follow_if_created(self) -> None:
         if self._stream is not None and not self._stream.is_followed:
             self._follow(self._stream, catch_up=False)
 
@@ -148,8 +163,14 @@ class _Node(Extension):
     """Hears every revocation, also one whose `destination` is another worker."""
 
     on_revocation: Callable[[list[str]], None]
+    on_listen: Callable[[], object]  # Until then, the command that goes with a new stream has been missed.
+
+    def listen(self, *values: Any, **options: Any) -> Any:
+        listener = super().listen(*values, **options)  # type: ignore[misc]  # `extend` adds the base
+        self.on_listen()
+        return listener
 
     def handle_message(self, body: Any, *values: Any, **options: Any) -> Any:
         if keys := keys_of_command(body.get("method"), body.get("arguments") or {}):
             self.on_revocation(keys)
-        return self._inherited.handle_message(body, *values, **options)
+        return super().handle_message(body, *values, **options)  # type: ignore[misc]  # likewise

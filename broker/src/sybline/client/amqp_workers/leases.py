@@ -35,7 +35,7 @@ def send_verdict(tag: int, error: str, declare: Callable[..., object], settle: C
 class Lease:
     """A message that the worker has received."""
 
-    __slots__ = ("carriers", "error", "job", "message", "receipt", "settled_at_s", "verdict", "was_sent")
+    __slots__ = ("carriers", "error", "is_deleted", "job", "message", "receipt", "settled_at_s", "verdict", "was_sent")
 
     def __init__(self, receipt: str) -> None:
         self.receipt, self.message = receipt, _message_of(receipt)
@@ -45,6 +45,7 @@ class Lease:
         self.error = ""
         self.verdict: Verdict | None = None
         self.was_sent = False
+        self.is_deleted = False  # Its queue has gone, so no other worker can get it.
         self.settled_at_s = 0.0
 
     def is_on(self, channel: "LeaseChannel | None") -> bool:
@@ -85,7 +86,7 @@ class WorkerLeases:
 
     def end_orphan(self, headers: Mapping[str, Any] | None, store_failure: Callable[[], bool]) -> bool:
         """Return whether an orphan has a result now. This worker stores no failure if it has run the job itself."""
-        if (headers or {}).get(CAUSE_HEADER):  # Its worker has rejected it, and could store no result.
+        if (headers or {}).get(CAUSE_HEADER):  # A worker of 0.11.0 has rejected it, and could store no result.
             return store_failure()
         message = _message_of((headers or {}).get(RECEIPT_HEADER, ""))
         with self._lock:
@@ -148,9 +149,9 @@ class WorkerLeases:
     def list_stranded(self) -> set[str]:
         """Return the messages that have no channel, and whose verdict no member has got."""
         with self._lock:
-            running = {each.message for each in self._open.values() if not each.carriers}
-            ended = self._unconfirmed.values()
-            return running | {each.message for each in ended if not each.was_sent and each.verdict != "release"}
+            running = [each for each in self._open.values() if not each.carriers]
+            ended = [each for each in self._unconfirmed.values() if not each.was_sent and each.verdict != "release"]
+            return {each.message for each in running + ended if not each.is_deleted}
 
     def _remember(self, channel: LeaseChannel, lease: Lease) -> None:
         channel.recent.append(lease)

@@ -13,8 +13,8 @@ from functools import partial
 from time import monotonic
 from typing import Any, Final
 
-from sybline.celery import patches
 from sybline.celery.application.connections import WatchedConnection
+from sybline.celery.application.workers.pulse import Pulse
 
 _TICK_S: Final = 0.25
 _WAKE_BYTES_MAX: Final = 4096
@@ -86,7 +86,7 @@ class Keepalive:
     """
 
     def __init__(self, acks: AckQueue) -> None:
-        self._acks = acks
+        self._acks, self.pulse = acks, Pulse()
         self._connections: list[Any] = []  # Those of py-amqp.
         self._blocks = 0
         self._lock = threading.RLock()
@@ -95,13 +95,7 @@ class Keepalive:
 
     def watch(self, connection: Any) -> None:
         """Include a new connection of py-amqp."""
-        write, lock = connection.frame_writer, threading.RLock()
-
-        def write_alone(*values: Any, **options: Any) -> Any:
-            with lock:
-                return write(*values, **options)
-
-        patches.FRAME_WRITER.apply(connection, write_alone)
+        self.pulse.watch(connection)
         with self._lock:
             self._connections = [*(each for each in self._connections if each.connected), connection]
         if isinstance(connection, WatchedConnection) and connection.read_token is not None:
@@ -128,7 +122,8 @@ class Keepalive:
                 self._blocks -= 1
 
     def close(self) -> None:
-        """End the thread."""
+        """End the threads."""
+        self.pulse.close()
         with self._lock:
             self._closed.set()
 

@@ -1,66 +1,81 @@
-"""Moves a worker's waits for the broker out of its loop, which would start and ack no task meanwhile."""
+"""Moves a worker's waits for its result backend or its broker out of its loop, which would start no task meanwhile."""
 
+import contextvars
 import logging
 import threading
+from collections import deque
 from collections.abc import Callable
-from time import monotonic
-from typing import Any, Final
+from time import monotonic, sleep
+from typing import Final, NamedTuple
 
-from celery.concurrency import solo
+from celery.worker import state
 
-_CALLS_MAX: Final = 100  # The loop itself waits for any further one.
-_CONNECTIONS_MAX: Final = 2  # Tasks and results need the others of the pool.
-_STOP_S: Final = 2.0
+_STALLED_S: Final = 1.0
+_STOP_S: Final = 3.0
+_POLL_S: Final = 0.02
 log = logging.getLogger(__name__)
 
 
+class _Call(NamedTuple):
+    run: Callable[[], object]
+    message: object  # The one that stays unacked meanwhile.
+    has_started: bool
+    submitted_s: float
+
+
 class BackgroundCalls:
-    """The calls of one `JobConsumer`. Each has a thread of its own, so a worker without such calls has none."""
+    """Makes calls in order. One thread serves them all, because Celery gives each thread a backend of its own."""
 
-    def __init__(self, consumer: Any) -> None:
-        self._consumer = consumer
-        self._connections = threading.Semaphore(_CONNECTIONS_MAX)
-        self._continuations: dict[threading.Thread, Callable[[], object]] = {}
-        self._has_loop = False
+    def __init__(self, name: str) -> None:
+        self._calls: deque[_Call] = deque()  # The first is running. The prefetch bounds those with a message.
+        self._changed = threading.Condition()
+        self._is_closed = False
+        self._thread = threading.Thread(target=self._serve, name=name, daemon=True, context=contextvars.Context())
 
-    def start(self) -> None:
-        """Begin with a connection. The loop of `solo` runs tasks, so a continuation could wait for a long one."""
-        pool = self._consumer.pool
-        self._has_loop = pool.is_green or not (self._consumer.hub is None or isinstance(pool, solo.TaskPool))
+    def __len__(self) -> int:
+        return len(self._calls)
 
-    def run(self, call: Callable[[], object], then: Callable[[], object]) -> None:
-        """Make a call that waits, and continue with `then` in the loop, or with a green pool in the call's greenlet."""
-        if self._has_loop and len(self._continuations) < _CALLS_MAX:
-            thread = threading.Thread(target=lambda: self._call(call, thread), name="sybline call", daemon=True)
-            self._continuations[thread] = then
-            thread.start()
-        else:
-            call()
-            then()
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller is one of these calls."""
+        return threading.get_ident() == self._thread.ident
 
-    def stop(self) -> None:
-        """Run all continuations before the loop ends, after a short wait for their calls."""
-        self._has_loop, ends_s = False, monotonic() + _STOP_S
-        for thread in list(self._continuations):
-            if thread.is_alive():
-                thread.join(max(0, ends_s - monotonic()))
-            self._continue(thread)
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the oldest call has been waiting for a while."""
+        return any(monotonic() - each.submitted_s > _STALLED_S for each in tuple(self._calls)[:1])
 
-    def _call(self, call: Callable[[], object], thread: threading.Thread) -> None:
-        try:
-            with self._connections:
-                if thread in self._continuations:
-                    call()
-        finally:
-            if self._consumer.hub is None:
-                self._continue(thread)
-            else:
-                self._consumer.hub.call_soon(self._continue, thread)
-                self._consumer.acks.wake_loop()
+    def submit(self, call: Callable[[], object], message: object = None, *, has_started: bool = False) -> None:
+        """Have a call made. `has_started` says that the task of its message would run twice without it."""
+        with self._changed:
+            self._calls.append(_Call(call, message, has_started, monotonic()))
+            self._changed.notify()
+            if self._thread.ident is None:
+                self._thread.start()
 
-    def _continue(self, thread: threading.Thread) -> None:
-        try:
-            if then := self._continuations.pop(thread, None):
-                then()
-        except Exception:  # As in a pool's callback, the error of a backend or a hook must not stop the worker.
-            log.exception("The worker could not continue after a call to the broker")
+    def count_stalled(self) -> int:
+        """Return how many messages are held up by a slow call."""
+        return len({each.message for each in tuple(self._calls)} - {None}) if self.is_stalled else 0
+
+    def close(self) -> None:
+        """Give the calls a moment. A warm shutdown waits for the end of a started task, as it does for its run."""
+        ends_s = monotonic() + _STOP_S
+        while (calls := tuple(self._calls)) and (
+            monotonic() < ends_s or (not state.should_terminate and any(each.has_started for each in calls))
+        ):
+            sleep(_POLL_S)
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+
+    def _serve(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._calls or self._is_closed)
+                if self._is_closed:
+                    return
+            try:
+                self._calls[0].run()
+            except Exception:  # As in a pool's callback, the error of a backend or a hook must not stop the worker.
+                log.exception("A call of the thread %r has failed", self._thread.name)
+            self._calls.popleft()

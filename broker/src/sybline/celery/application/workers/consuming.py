@@ -3,31 +3,33 @@
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from celery import bootsteps
-from celery.backends.base import Backend
 from celery.concurrency import solo
 from celery.exceptions import NotRegistered
 from kombu.common import ignore_errors
 from kombu.message import Message
 
 from sybline.celery import channels, patches
-from sybline.celery.application.backends import JobBackend
+from sybline.celery.application.backends import guard_backend
 from sybline.celery.application.workers.acks import AckQueue, Keepalive
 from sybline.celery.application.workers.background import BackgroundCalls
-from sybline.celery.application.workers.given_up import REVOKED_TEXT, SUCCEEDED_TEXT, fail_message
+from sybline.celery.application.workers.given_up import fail_message
 from sybline.celery.application.workers.job_queues import JobQueues, is_temporary
 from sybline.celery.application.workers.requests import JobRequest, current_consumer
+from sybline.celery.application.workers.result_guards import deferring
 from sybline.celery.application.workers.resuming import ResumingConsumer
 from sybline.celery.application.workers.slots import Slots, reduces_prefetch
+from sybline.celery.application.workers.time_limits import extend_pool
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.envelope import remaining_delay_ms, unwrap_envelope
 from sybline.celery.messages import MALFORMED, unpack_properties
-from sybline.celery.mixins import extend, with_mixin
+from sybline.celery.mixins import with_mixin
 from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
 
+_ADJUST_S: Final = 1.0  # Nothing reports that a call to the result backend has begun to hang.
 log = logging.getLogger(__name__)
 
 
@@ -35,18 +37,14 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     """Checks the broker and counts the slots, each time that a worker has connected."""
 
     requires = ("celery.worker.consumer.tasks:Tasks",)
-
-    def __init__(self, consumer: Any, **options: Any) -> None:
-        super().__init__(consumer, **options)
-        if consumer.pool.is_green and not options.get("without_heartbeat") and consumer.uses_amqp:
-            log.warning("With this pool, Celery can hang after losing its connection: pass --without-heartbeat")
+    _timer: Any = None
 
     def start(self, consumer: Any) -> None:
         if consumer.uses_amqp:
             channels.check_broker(consumer.connection.default_channel)
-        consumer.background.start()
         consumer.slots = Slots(consumer)
         consumer.start_resumable_channel()
+        self._timer = consumer.timer.call_repeatedly(_ADJUST_S, consumer.adjust_prefetch)
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
         if consumer.uses_amqp and consumer.hub is None:
             _report_lost_connection(consumer)
@@ -54,7 +52,8 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     def stop(self, consumer: Any) -> None:
         consumer.job_queues.withheld.clear()
         consumer.unknown_tasks.stop()
-        consumer.background.stop()
+        if self._timer is not None:
+            getattr(self._timer, "entry", self._timer).cancel()  # A green pool returns the greenlet of the first call.
 
 
 def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
@@ -79,6 +78,7 @@ class JobConsumer(ResumingConsumer):
 
     app: Any
     conninfo: Any
+    event_dispatcher: Any
     initial_prefetch_count: int
     prefetch_multiplier: int
     slots: Slots
@@ -88,11 +88,13 @@ class JobConsumer(ResumingConsumer):
         self.uses_amqp = channels.uses_amqp(options["app"].connection_for_read())
         self.acks = AckQueue(options["hub"])
         self.keepalive = Keepalive(self.acks)
-        self.background = BackgroundCalls(self)
+        self.endings = BackgroundCalls("sybline endings")
         self.unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
-        self._opened: Any = None  # py-amqp's connection, as `connect` has opened it.
+        self._opened: list[Any] = []  # py-amqp's connections that the loop reads, as they were opened.
+        self._loop_error: Exception | None = None
         self.job_queues = JobQueues(self, options["app"])
+        extend_pool(options["pool"])
         # The loop itself runs the task, or waits for a free greenlet.
         if isinstance(options["pool"], solo.TaskPool) or options["pool"].is_green:
             on_task_request = self.keepalive.active()(on_task_request)
@@ -100,18 +102,26 @@ class JobConsumer(ResumingConsumer):
 
     # --- connections and queues ---
     def connect(self) -> Any:
-        self._queues_by_tag = {}
+        self._queues_by_tag, self._loop_error = {}, None
         if getattr(self.controller, "autoscaler", None) and not reduces_prefetch(self.app):
             # The command `autoscale` leaves the pool's size here.
             self.initial_prefetch_count = self.max_prefetch_count
         connection = self._inherited.connect()
-        self._opened = connection.connection if self.uses_amqp else None
+        self._opened = [connection.connection] if self.uses_amqp else []
         return connection
 
     def raise_if_lost(self) -> None:
-        """Have Celery restart its consumers if kombu has replaced their connection, which it does silently."""
-        if self._opened is not None and not self._opened.connected:
+        """Have Celery restart its consumers if kombu has replaced a connection, which it does silently."""
+        if self._loop_error is not None:
+            raise self._loop_error
+        if not all(each.connected for each in self._opened):
             raise ConnectionError("the connection to the broker was lost")
+
+    def fail_loop(self, error: Exception) -> None:
+        """Pass the error of another greenlet to the loop. No further task starts if it can be resumed."""
+        self._loop_error = error
+        if self.can_resume and isinstance(error, self.connection_errors):
+            self._opened[0].lose()
 
     def ensure_connected(self, conn: Any) -> Any:
         connection = super().ensure_connected(conn)
@@ -124,6 +134,8 @@ class JobConsumer(ResumingConsumer):
         self._inherited.cancel_task_queue(queue)
 
     def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
+        if self.uses_amqp and self.pool.is_green and self.event_dispatcher:
+            self._opened.append(self.event_dispatcher.connection.connection)
         self.raise_if_lost()  # The loop starts next, and a step such as mingle may have ignored the error.
         handle = super().create_task_handler(*values, **options)
 
@@ -162,9 +174,12 @@ class JobConsumer(ResumingConsumer):
             except Exception as error:  # noqa: BLE001 - an application's property may need a request
                 log.debug("The backend of the task %s is not guarded: %r", task.name, error)
                 continue
-            if isinstance(backend, Backend):
-                extend(backend, JobBackend)
+            guard_backend(backend)
         self._inherited.update_strategies()
+
+    def shutdown(self) -> None:
+        self.endings.close()
+        super().shutdown()
 
     # --- acks ---
     def register_with_event_loop(self, hub: Any) -> None:
@@ -185,10 +200,8 @@ class JobConsumer(ResumingConsumer):
 
     def set_error_text(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         """Set the error text of the reject that follows, which also reports a lost connection."""
-        is_own = Ending.UNSTORED in ending and error.startswith((REVOKED_TEXT, SUCCEEDED_TEXT))  # An orphan needs it.
         if self.uses_amqp and (self.sends_exceptions or ending):
-            error = error if self.sends_exceptions or is_own else ""
-            ignore_errors(self, channels.set_error_text, message, error, ending)
+            ignore_errors(self, channels.set_error_text, message, error if self.sends_exceptions else "", ending)
 
     def mark_failed(self, message: Any, error: str, ending: Ending = Ending.USUAL) -> None:
         """Have the job history record the ack that follows as a failure."""
@@ -210,29 +223,41 @@ class JobConsumer(ResumingConsumer):
     def adjust_prefetch(self) -> None:
         """Free the slots of the tasks that only wait in this worker."""
         limited = sum(len(bucket.contents) for bucket in self.task_buckets.values() if bucket)
-        self.slots.set_waiting(limited + len(self.unknown_tasks.held))
+        self.slots.set_waiting(limited + len(self.unknown_tasks.held) + self.endings.count_stalled())
 
     # --- messages that cannot run ---
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
-        def fail() -> None:
-            self.set_error_text(message, error, fail_message(self.app, message, NotRegistered(*exc.args)))
-            try:
-                self._inherited.on_unknown_task(body, message, exc)
-            except Exception:  # Celery stores the failure once more, after its reject.
-                if not message.acknowledged:
-                    raise
-                log.exception("The result backend has failed for an unknown task")
-
-        error = describe_error(f"NotRegistered: {exc}")
+        error, finish = describe_error(f"NotRegistered: {exc}"), self._inherited.on_unknown_task
+        fail = partial(self._give_up, message, NotRegistered(*exc.args), error, partial(finish, body, message, exc))
         self.unknown_tasks.postpone(message, error, fail)
 
     def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
-        self.set_error_text(message, describe_error(exc), fail_message(self.app, message, exc))
-        self._inherited.on_invalid_task(body, message, exc)
+        self._give_up(message, exc, describe_error(exc), partial(self._inherited.on_invalid_task, body, message, exc))
 
     def on_decode_error(self, message: Any, exc: Exception) -> None:
-        self.set_error_text(message, describe_error(exc), fail_message(self.app, message, exc))
-        self._inherited.on_decode_error(_Undecodable(message), exc)
+        finish = partial(self._inherited.on_decode_error, _Undecodable(message), exc)
+        self._give_up(message, exc, describe_error(exc), finish)
+
+    def _give_up(self, message: Any, error: Exception, text: str, finish: Callable[[], object]) -> None:
+        """Store a task's failure in the background. Celery's handler then logs and rejects it where acks are sent."""
+
+        def store() -> None:
+            try:
+                fail_message(self.app, message, error)
+            finally:
+                self.acks.submit(reject)
+
+        def reject() -> None:
+            self.set_error_text(message, text, Ending.UNSTARTED)
+            try:
+                with deferring(self.endings):  # Celery stores the failure of an unknown task once more.
+                    finish()
+            except Exception:  # The error of a signal's receiver or of a lost connection must not stop the acks.
+                log.exception("A task that cannot run was not reported")
+                if not message.acknowledged:
+                    message.reject_log_error(log, self.connection_errors)
+
+        self.endings.submit(store, message)
 
 
 class _Undecodable:

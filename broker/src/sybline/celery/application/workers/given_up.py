@@ -8,21 +8,19 @@ from typing import Any, Final
 
 from celery import signals, states
 from celery.app.task import Context
-from celery.backends.base import DisabledBackend
 from celery.exceptions import BackendStoreError, WorkerLostError
 from kombu.exceptions import ChannelError
 
 from sybline import limits
 from sybline.celery.application.chords import count_lost_part, repeating_report
 from sybline.celery.application.workers.broker_calls import call_broker
-from sybline.celery.application.workers.result_guards import renew_django_connections
+from sybline.celery.application.workers.result_guards import outlast, read_result, renew_django_connections, waiting
 from sybline.celery.messages import MALFORMED
 from sybline.jobs import orphans
-from sybline.jobs.endings import Ending
 
-# The errors of dead letters by which an orphan's ending is recognized.
+# A worker of 0.11.0 made an orphan if its backend failed. These errors of the dead letter say how the task had ended.
 REVOKED_TEXT: Final = "TaskRevokedError: "
-SUCCEEDED_TEXT: Final = "the task has succeeded, but the result backend could not store its result"
+_VALUE_LOST_TEXT: Final = "the task has succeeded"
 _DEPENDENTS: Final = ("chord", "chain", "errbacks")
 log = logging.getLogger(__name__)
 
@@ -32,16 +30,15 @@ def stays_pending(request: Any, queue: str) -> bool:
     has_letters = False
     try:
         has_letters = _has_dead_letter_queue(request.app, queue)
-        return has_letters and _read_result(request.task.backend, request.id)["status"] in states.UNREADY_STATES
+        has_state = has_letters and request.store_errors and _is_ready(request.task.backend, request.id)
+        return has_letters and not has_state
     except Exception:  # An error of the backend or the broker must not keep the message from its reject.
         log.exception("The state of the rejected task %s could not be read", request.id)
         return has_letters
 
 
-def _read_result(backend: Any, task_id: str) -> Any:
-    renew_django_connections()
-    read = getattr(backend, "_get_task_meta_for", None)  # `rpc://` has none.
-    return {"status": states.PENDING} if read is None or isinstance(backend, DisabledBackend) else read(task_id)
+def _is_ready(backend: Any, task_id: str) -> bool:
+    return read_result(backend, task_id)["status"] not in states.UNREADY_STATES
 
 
 @lru_cache
@@ -57,32 +54,34 @@ def _has_dead_letter_queue(app: Any, queue: str) -> bool:
     return bool(found)
 
 
-def fail_request(request: Any, error: BaseException, exc_info: Any) -> bool:
-    """Report a task that has run as failed, as Celery does when its process is lost. Return whether that is stored."""
-    context = Context(request.request_dict, **_read_dependents(request.message))
-    context.properties = dict(context.properties)  # `ResultGuard` would hide an error.
-    is_stored = _store_failure(request.task.backend, context, error, exc_info.traceback, request.store_errors)
+def fail_request(request: Any, error: BaseException, exc_info: Any) -> None:
+    """Report a task that has run as failed, as Celery does when its process is lost."""
+    context = Context(request.request_dict, **read_dependents(request.message))
+    _store_failure(request.task.backend, context, error, exc_info.traceback, request.store_errors)
     details = {"args": request.args, "kwargs": request.kwargs, "traceback": exc_info.traceback, "einfo": exc_info}
     signals.task_failure.send(sender=request.task, task_id=request.id, exception=error, **details)
     request.send_event("task-failed", exception=repr(error), traceback=exc_info.traceback)
-    return is_stored
 
 
-def fail_message(app: Any, message: Any, error: Exception) -> Ending:
+def fail_message(app: Any, message: Any, error: Exception) -> None:
     """Store the failure of a task that cannot run, and pass it on to its chain, its chord and its error callbacks."""
-    if (context := _read_context(message)) is None:
-        return Ending.UNSTARTED
-    is_stored = _store_failure(
-        app.tasks.get(context.task, app).backend, context, error, None, not context.ignore_result
-    )
-    return Ending.UNSTARTED if is_stored else Ending.UNSTARTED | Ending.UNSTORED
+    if (context := _read_context(message)) is not None:
+        backend = outlast(lambda: app.tasks.get(context.task, app).backend, context.id)
+        with waiting():
+            _store_failure(backend, context, error, None, not context.ignore_result)
 
 
 @repeating_report()
-def end_orphan(app: Any, message: Any) -> bool:
-    """End a task whose worker has died, or could not store its result. Return False if that must be tried again."""
+def end_orphan(app: Any, message: Any, keep_claim: Callable[[], bool] = lambda: True) -> bool:
+    """End a task whose worker has died. Return False if that must be tried again.
+
+    `keep_claim` is called once the backend has responded. It returns False if the claim has been released.
+    """
+    renew_django_connections()
     if (has_succeeded := pass_on_success(app, message)) is not False:
         return has_succeeded is not None
+    if not keep_claim():
+        return False
     cause = str((message.headers or {}).get(orphans.CAUSE_HEADER, ""))
     log.error("The task %s has failed: %s", (message.headers or {}).get("id"), cause or orphans.ERROR_TEXT)
     if (context := _read_context(message)) is None:
@@ -91,10 +90,9 @@ def end_orphan(app: Any, message: Any) -> bool:
     if cause.startswith(REVOKED_TEXT):
         reason = cause.removeprefix(REVOKED_TEXT)
         return _try_storing(context, partial(backend.mark_as_revoked, context.id, reason, context, has_result))
-    if cause == SUCCEEDED_TEXT:  # Celery has sent the next link.
-        context.chain = None
-    text = cause if cause == SUCCEEDED_TEXT else f"the result backend could not store the task's error: {cause}"
-    error = BackendStoreError(text) if cause else WorkerLostError(orphans.ERROR_TEXT)
+    if cause.startswith(_VALUE_LOST_TEXT):  # Celery has sent the next link, and nothing is to be undone.
+        context.chain = context.errbacks = None
+    error = BackendStoreError(cause) if cause else WorkerLostError(orphans.ERROR_TEXT)
     return _store_failure(backend, context, error, None, has_result)
 
 
@@ -104,7 +102,7 @@ def pass_on_success(app: Any, message: Any) -> bool | None:
         return False
     try:
         backend = app.tasks.get(context.task, app).backend
-        if (stored := _read_result(backend, context.id))["status"] != states.SUCCESS:
+        if (stored := read_result(backend, context.id))["status"] != states.SUCCESS:
             return False
         if context.chord:
             count_lost_part(backend, context, stored["result"])
@@ -119,13 +117,14 @@ def _read_context(message: Any) -> Any:
     if not all(isinstance(headers.get(each), str) for each in ("id", "task")):
         return None
     replying = {name: message.properties.get(name) for name in ("correlation_id", "reply_to")}
-    context = Context(headers, delivery_info=message.delivery_info, **replying, **_read_dependents(message))
+    context = Context(headers, delivery_info=message.delivery_info, **replying, **read_dependents(message))
     with suppress(*MALFORMED):  # A task that cannot be decoded still gets its result.
         context.args, context.kwargs, _ = message.payload
     return context
 
 
-def _read_dependents(message: Any) -> dict[str, Any]:
+def read_dependents(message: Any) -> dict[str, Any]:
+    """Return the chord, the chain and the error callbacks that a task has."""
     with suppress(*MALFORMED):
         embedded = message.payload[2]
         return {name: embedded[name] for name in _DEPENDENTS if embedded.get(name)}
@@ -147,7 +146,6 @@ def _store_failure(backend: Any, context: Any, error: BaseException, frames: str
 
 def _try_storing(context: Any, store: Callable[[], object]) -> bool:
     try:
-        renew_django_connections()
         store()
     except Exception:  # An error of the backend must neither stop the worker nor keep the message.
         log.exception("The failure of the task %s could not be stored", context.id)

@@ -1,10 +1,11 @@
 """Gives each queue of a worker the job defaults and the application's limits, before its first task (ADR-0069)."""
 
 import logging
+from functools import partial
 from typing import Any, Final
 
 from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits
-from sybline.jobs.support import explain_missing_defaults, job_defaults_arguments
+from sybline.jobs.support import apply_job_defaults
 
 RETRY_S: Final = 10.0
 log = logging.getLogger(__name__)
@@ -22,14 +23,16 @@ class JobQueues:
         self._consumer = consumer
         self._history_ms = app.sybline_options.history_ms
         self._limits = WorkerLimits(app.sybline_options.queue_limits)
-        self.withheld: dict[str, Any] = {}  # The queues of this connection whose limits could not be applied.
+        self.withheld: dict[
+            str, Any
+        ] = {}  # The queues of this connection whose defaults or limits could not be applied.
 
     def prepare_new(self) -> None:
-        """Prepare the queues that are not consumed yet, and set aside those that would lack their limits."""
+        """Prepare the queues that are not consumed yet, and set aside those that lack their defaults or limits."""
         consumer, tasks = self._consumer, self._consumer.task_consumer
         for queue in [each for each in tasks.queues if not tasks.consuming_from(each)]:
             if problem := self._prepare(queue):
-                log.error("%s", explain_missing_limits(queue.name, problem))
+                log.error("%s", problem)
                 tasks.cancel_by_queue(queue.name)
                 self.withheld[queue.name] = queue
                 consumer.timer.call_after(RETRY_S, consumer.call_soon, (self._retry, queue.name, queue))
@@ -41,24 +44,28 @@ class JobQueues:
 
     def _prepare(self, queue: Any) -> str:
         """Return why a queue must not be consumed, or ""."""
-        connection, request = self._consumer.connection, self._limits.request_for(queue.name)
+        request = self._limits.request_for(queue.name)
         if not self._consumer.uses_amqp:
             return ""
         if is_temporary(queue):
-            return "an auto-delete or exclusive queue cannot have them" if request.limits else ""
-        arguments = job_defaults_arguments(self._history_ms, request)
+            reason = "an auto-delete or exclusive queue cannot have them"
+            return explain_missing_limits(queue.name, reason) if request.limits else ""
+        vhost, declare = self._consumer.connection.virtual_host or "", partial(self._declare, queue.name)
+        if not (problem := apply_job_defaults(queue.name, vhost, self._history_ms, request, declare)):
+            self._limits.note_deployed(queue.name)
+        return problem
+
+    def _declare(self, queue: str, arguments: dict[str, object]) -> Exception | None:
+        """Return the error if the broker has rejected the arguments."""
+        connection = self._consumer.connection
         with connection.channel() as channel:  # An error closes it.
             try:
-                channel.queue_declare(queue.name, passive=True, arguments=arguments)
+                channel.queue_declare(queue, passive=True, arguments=arguments)
             except connection.connection_errors:
                 raise
             except connection.channel_errors as error:
-                if request.limits:
-                    return str(error)
-                vhost = connection.virtual_host or ""
-                log.warning("%s", explain_missing_defaults(queue.name, vhost, error, self._history_ms))
-        self._limits.note_deployed(queue.name)
-        return ""
+                return error  # type: ignore[no-any-return]  # kombu is not checked
+        return None
 
 
 def warn_of_unknown_queues(app: Any) -> None:

@@ -5,6 +5,9 @@ A member notices a silent connection only after two heartbeat timeouts. Celery w
 
 import logging
 import math
+import re
+import warnings
+from contextlib import nullcontext
 from time import monotonic, sleep
 from typing import Any, Final
 
@@ -13,11 +16,14 @@ from celery import bootsteps
 from celery.worker.consumer import Control
 from kombu import Consumer
 from kombu.exceptions import InconsistencyError
+from kombu.pidbox import W_PIDBOX_IN_USE
 
+from sybline.celery.application.workers.result_guards import deferring
 from sybline.celery.mixins import Extension, extend
 
 _RETRY_S: Final = 2.0
 _LOCKED_S_MAX: Final = 150.0  # Two of the default heartbeat timeouts, and a margin.
+_WARN_AFTER_S: Final = 10.0  # A restarted worker waits for the default grace of its predecessor.
 _PING_S: Final = 2.0
 _CONFLICTS: Final = (ResourceLocked, NotFound)  # An auto-delete queue goes with the consumer of the lost connection.
 log = logging.getLogger(__name__)
@@ -62,7 +68,8 @@ class _PatientNode(Extension):
     hostname: str
     reset: Any  # Has the node listen again.
     worker_consumer: Any
-    _has_tried = _is_waiting = False
+    _has_tried = _has_warned = False
+    _locked_since_s = math.inf
 
     def listen(self, channel: Any = None, callback: Any = None) -> Any:
         is_first, self._has_tried = not self._has_tried, True
@@ -71,13 +78,21 @@ class _PatientNode(Extension):
         except (*_CONFLICTS, InconsistencyError) as error:
             if is_first and self._has_namesake():
                 raise
-            if not self._is_waiting:
+            self._locked_since_s, consumer = min(self._locked_since_s, monotonic()), self.worker_consumer
+            if not self._has_warned and monotonic() - self._locked_since_s > _WARN_AFTER_S:
+                self._has_warned = True
                 log.warning("This worker gets no remote control until a lost connection has freed its queue: %s", error)
-            self._is_waiting, consumer = True, self.worker_consumer
             consumer.timer.call_after(_RETRY_S, self._retry, (consumer.restart_count,))
             return Consumer(channel or self.channel, [])
-        self._is_waiting = False
+        self._locked_since_s, self._has_warned = math.inf, False
+        # From now on, the consumer that kombu would warn of is that of this worker's own lost connection.
+        warnings.filterwarnings("ignore", re.escape(W_PIDBOX_IN_USE.format(node=self)))
         return listener
+
+    def handle_message(self, body: Any, *values: Any, **options: Any) -> Any:
+        stores_state = body.get("method") in ("revoke", "terminate")
+        with deferring(self.worker_consumer.endings) if stores_state else nullcontext():
+            return super().handle_message(body, *values, **options)  # type: ignore[misc]  # `extend` adds the base
 
     def _has_namesake(self) -> bool:
         """Return whether a running worker has the same name, which Celery reports with its error."""

@@ -14,13 +14,15 @@ from celery import VERSION, signals
 from celery.concurrency import solo, thread
 from celery.exceptions import Ignore, InvalidTaskError, Reject, Retry, Terminated, TimeLimitExceeded, WorkerLostError
 from celery.utils.serialization import UnpickleableExceptionWrapper
+from celery.utils.time import timezone
 from celery.worker import state
+from kombu.asynchronous.timer import to_timestamp
 
 from sybline.amqp_codec.extensions import REDRIVEN_HEADER
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.celery import patches
 from sybline.celery.application.defaults import deletes_failures
-from sybline.celery.application.workers import given_up, result_guards, result_keys
+from sybline.celery.application.workers import given_up, result_guards, result_keys, time_limits
 from sybline.celery.channels import is_last_attempt, lease_of
 from sybline.celery.exception_chains import chain_of
 from sybline.celery.messages import ETA_HEADER
@@ -32,6 +34,14 @@ _LOST: Final = (WorkerLostError, SystemExit, KeyboardInterrupt)
 _NEVER_EXPECTED: Final = (*_LOST, TimeLimitExceeded, MemoryError, MaybeEncodingError, Reject)  # Whatever `throws` has.
 # The `JobConsumer` that has received the message. Tests may run several workers in one process.
 current_consumer: Final[ContextVar[Any]] = ContextVar("current_consumer")
+_is_last_attempt: Final = ContextVar("is_last_attempt", default=False)
+
+
+class _UnlessLastAttempt:
+    """A task's `reject_on_worker_lost`. Other runs of the task may end while one waits for the result backend."""
+
+    def __bool__(self) -> bool:
+        return not _is_last_attempt.get()
 
 
 def _check_late_fields(headers: dict[str, Any], payload: Any, pool: object) -> None:
@@ -56,8 +66,7 @@ class JobRequest(Extension):
     _error_text = ""  # Set while Celery handles a failure.
     _is_ack_due = False
     _ack_error = ""  # Why the task has not succeeded, if Celery acks it now.
-    _postponed: tuple[Callable[[], object], ...] = ()  # The handlers that wait for the unique key to be freed.
-    is_unstored = False  # The result backend has failed at its end.
+    _is_ending = False  # Its handlers run in the background.
     id: str
     task: Any
     message: Any
@@ -71,26 +80,25 @@ class JobRequest(Extension):
         super().__init__(*values, **options)
         if ETA_HEADER in self.request_dict and not self.request_dict.get("eta"):
             self.request_dict["eta"] = self.request_dict[ETA_HEADER]  # Only the task sees it.
-        self._job_consumer = current_consumer.get()
-        _check_late_fields(self.request_dict, self.message.payload, self._job_consumer.pool)
-        self._job_queue = self._job_consumer.job_queue_of(self.message)
+        self.job_consumer = current_consumer.get()
+        _check_late_fields(self.request_dict, self.message.payload, self.job_consumer.pool)
+        if self._inherited.eta:  # Celery would store the failure of one that is out of range in its loop.
+            to_timestamp(timezone.to_system(self._inherited.eta))
+        self._job_queue = self.job_consumer.job_queue_of(self.message)
         if (lease := lease_of(self.message)) is not None:
             lease.job = self
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
-        result_guards.guard(self)
+        time_limits.share_clock(self, self.job_consumer.pool)
 
     @property
     def has_begun(self) -> bool:
         """Whether the task has started or ended, so that it gets a verdict whatever becomes of its connection."""
-        return bool(self.time_start or self._postponed)
+        return bool(self.time_start or self._is_ending)
 
     def revoked(self) -> Any:
-        if self.expires and (kind := self._kind_kept_at_expiry()) and self._inherited.maybe_expire():
-            with self._holding_ack(f"{given_up.REVOKED_TEXT}the {kind} task expired at {self.expires.isoformat()}"):
-                return self._inherited.revoked()
         # The copies of a broadcast share their id, and a revocation may be meant for one worker.
-        if self._job_queue and self._job_consumer.revocations.covers(self) and self.id not in state.revoked:
+        if self._job_queue and self.job_consumer.revocations.covers(self) and self.id not in state.revoked:
             state.revoked.add(self.id)
             try:
                 return self._inherited.revoked()
@@ -104,38 +112,44 @@ class JobRequest(Extension):
             return "redriven"
         return "unique" if UNIQUE_EXPIRES_HEADER in self.message.headers and not self._inherited.chord else ""
 
-    def _after_key(self, handle: Callable[[], object], *, stores_result: bool = True) -> Any:
-        """Call a handler once the unique key is free, if it stores a result. The loop does not wait for that commit."""
-        is_nested = self._error_text or self._ack_error  # The outer handler decides on the ack when this one returns.
-        if self._postponed:
-            self._postponed += (handle,)
-        elif stores_result and not is_nested and self.store_errors and (free := result_keys.take_freeing(self)):
-            self._postponed = (handle,)
-            state.task_ready(self)  # Otherwise a revocation could end it again, and kill its process's next task.
-            self._job_consumer.background.run(free, self._run_postponed)
-        else:
+    def _end(self, handle: Callable[[], object], *, stores_result: bool = True) -> Any:
+        """Call a handler. If it may wait for the result backend, it and all later ones leave the loop."""
+        endings = self.job_consumer.endings
+        needs_backend = stores_result and (self.store_errors or given_up.read_dependents(self.message))
+        if endings.is_current or not (self._is_ending or needs_backend):
             return handle()
+        self._is_ending = True
+        state.task_ready(self)  # Otherwise a revocation could end it again, and kill its process's next task.
+        endings.submit(partial(self._end_in_background, handle), self.message, has_started=bool(self.time_start))
         return None
 
-    def _run_postponed(self) -> None:
-        handlers, self._postponed = self._postponed, ()
-        with ExitStack() as on_error:
+    def _end_in_background(self, handle: Callable[[], object]) -> None:
+        with ExitStack() as on_error, result_guards.waiting():
             on_error.callback(self.reject, requeue=True)  # The task would keep its slot.
-            for handle in handlers:
-                handle()
+            result_guards.outlast(lambda: self.task.backend, self.id)  # It may connect when it is created.
+            handle()
             on_error.pop_all()
 
-    def _announce_revoked(self, reason: str, *values: Any, **options: Any) -> Any:  # See `patches.REVOKED`.
-        return self._after_key(partial(self._end_as_revoked, reason, *values, **options))
+    def _announce_revoked(self, *values: Any, **options: Any) -> Any:  # See `patches.REVOKED`.
+        return self._end(partial(self._end_as_revoked, *values, **options))
 
-    def _end_as_revoked(self, reason: str, *values: Any, **options: Any) -> Any:
-        with self._explaining_ack(f"{given_up.REVOKED_TEXT}{reason}"):
-            return self._inherited._announce_revoked(reason, *values, **options)
+    def _end_as_revoked(self, reason: str, terminated: bool, signum: Any, expired: bool) -> Any:
+        if expired and (kind := self._kind_kept_at_expiry()):
+            handling = self._holding_ack(
+                f"{given_up.REVOKED_TEXT}the {kind} task expired at {self.expires.isoformat()}"
+            )
+        else:
+            handling = self._explaining_ack(f"{given_up.REVOKED_TEXT}{reason}")
+        with handling:
+            return self._inherited._announce_revoked(reason, terminated, signum, expired)
+
+    def _announce_cancelled(self, *values: Any, **options: Any) -> Any:  # See `patches.CANCELLED`.
+        return self._end(partial(self._inherited._announce_cancelled, *values, **options))
 
     def on_timeout(self, soft: bool, timeout: float) -> Any:
         if soft:
             return self._inherited.on_timeout(soft, timeout)
-        return self._after_key(partial(self._end_as_overdue, timeout))
+        return self._end(partial(self._end_as_overdue, timeout))
 
     def _end_as_overdue(self, timeout: float) -> Any:
         handling = self._explaining_ack if deletes_failures(self.task, "acks_on_timeout") else self._holding_ack
@@ -146,24 +160,11 @@ class JobRequest(Extension):
         error = exc_info.exception
         error = error.exc if isinstance(error, ExceptionWithTraceback) else error
         handle = partial(self._end_as_failed, error, exc_info, *values, **options)
-        is_stored = options.get("return_ok") and not isinstance(error, Reject)  # The task itself has raised it.
-        return self._after_key(handle, stores_result=not is_stored and self._is_final(error))
-
-    def _is_final(self, error: BaseException) -> bool:
-        """Return whether a task has ended for good, and has left its result to this process."""
-        if not self._job_queue or state.should_terminate or self not in state.active_requests:
-            return False  # A cancelled task is no longer active, and runs again.
-        if isinstance(error, Reject):
-            requeues = error.requeue
-        elif isinstance(error, _LOST) and not getattr(self.task, "retry_on_worker_lost", False):
-            requeues = self.task.reject_on_worker_lost
-        else:
-            return isinstance(error, TimeLimitExceeded)
-        return not requeues or is_last_attempt(self.message)
+        is_stored = options.get("return_ok") and not isinstance(error, (Reject, *_LOST))  # The task has raised it.
+        return self._end(handle, stores_result=not (is_stored or isinstance(error, MemoryError)))
 
     def _end_as_failed(self, error: BaseException, exc_info: Any, *values: Any, **options: Any) -> Any:
-        is_from_backend = ", in mark_as_done\n" in chain_of(exc_info)  # It could not store a success.
-        has_succeeded = is_from_backend and not options.get("return_ok")
+        has_succeeded = ", in mark_as_done\n" in chain_of(exc_info) and not options.get("return_ok")
         throws = (not has_succeeded and self.task.throws) or ()  # Celery also takes one class, or None.
         expected = (Ignore, Retry, Terminated, *([throws] if isinstance(throws, type) else throws))
         if isinstance(error, expected) and not isinstance(error, _NEVER_EXPECTED):
@@ -175,14 +176,12 @@ class JobRequest(Extension):
             if isinstance(error, MemoryError):  # Celery stops the worker. A requeue would stop the next one too.
                 self.reject(requeue=False)
             if isinstance(error, Reject) and self._ends_without_result(error):
-                self.is_unstored = not given_up.fail_request(self, error, exc_info)
+                given_up.fail_request(self, error, exc_info)
             if isinstance(error, _LOST):
                 has_failed = self._on_process_lost(exc_info, *values, **options)
             else:
                 self._inherited.on_failure(exc_info, *values, **options)
                 has_failed = True
-            if self.is_unstored and is_from_backend:
-                self._error_text = given_up.SUCCEEDED_TEXT
             if self._is_ack_due and (not has_failed or deletes_failures(self.task, setting)):
                 self._send_ack(self._error_text if has_failed else "")
         return None
@@ -204,14 +203,15 @@ class JobRequest(Extension):
 
         with ExitStack() as stack:
             # A temporary queue has no attempt limit, so a requeue could repeat forever.
-            if self._job_consumer.uses_amqp and (not self._job_queue or is_last_attempt(self.message)):
-                # Celery then stores the failure, and calls the error callbacks.
-                stack.enter_context(patches.REJECT_ON_WORKER_LOST.applied(self.task, False))
+            is_last = self.job_consumer.uses_amqp and (not self._job_queue or is_last_attempt(self.message))
+            if is_last and self.task.reject_on_worker_lost:  # Celery then stores the failure, and calls the errbacks.
+                patches.REJECT_ON_WORKER_LOST.apply(self.task, _UnlessLastAttempt())
+                stack.callback(_is_last_attempt.reset, _is_last_attempt.set(True))
             signals.task_failure.connect(on_task_failure, weak=False)
             stack.callback(signals.task_failure.disconnect, on_task_failure)
             self._inherited.on_failure(*values, **options)
         if self._is_ack_due and self.id not in failed and self._inherited.chord:  # No later run will count this part.
-            self.is_unstored = given_up.pass_on_success(self.task.app, self.message) is None
+            given_up.pass_on_success(self.task.app, self.message)
         return self.id in failed
 
     @contextmanager
@@ -235,23 +235,22 @@ class JobRequest(Extension):
             self._ack_error = ""
 
     def acknowledge(self) -> None:
+        self._end(self._acknowledge_unless_held, stores_result=False)  # A killed greenlet reports a success.
+
+    def _acknowledge_unless_held(self) -> None:
         if self._error_text:
             self._is_ack_due = True
         else:
             self._send_ack(self._ack_error)
 
     def _send_ack(self, error_text: str) -> None:
-        if self.is_unstored and self._job_queue:  # Only a dead letter can be an orphan.
-            self._send_reject(error_text, requeue=False)
-            return
         if error_text and self._job_queue and not self.acknowledged:
-            self._job_consumer.acks.submit(self._job_consumer.mark_failed, self.message, error_text, self._ending)
+            self.job_consumer.acks.submit(self.job_consumer.mark_failed, self.message, error_text, self._ending)
         self._inherited.acknowledge()
 
     @property
     def _ending(self) -> Ending:
-        ending = Ending.USUAL if self.time_start else Ending.UNSTARTED
-        return ending | Ending.UNSTORED if self.is_unstored else ending
+        return Ending.USUAL if self.time_start else Ending.UNSTARTED
 
     def send_event(self, type: str, **fields: Any) -> Any:  # noqa: A002 - Celery's name
         if type == "task-rejected" and self._is_ack_due:  # It stands for an ack, and a monitor has counted the failure.
@@ -259,11 +258,9 @@ class JobRequest(Extension):
         return self._inherited.send_event(type, **fields)
 
     def reject(self, requeue: bool = False) -> None:
-        self._send_reject(self._error_text, requeue=requeue and not (self.is_unstored and self._job_queue))
-
-    def _send_reject(self, error_text: str, *, requeue: bool) -> None:
-        if (error_text or self.is_unstored) and not self.acknowledged:
-            self._job_consumer.acks.submit(self._job_consumer.set_error_text, self.message, error_text, self._ending)
+        if self._error_text and not self.acknowledged:
+            consumer = self.job_consumer
+            consumer.acks.submit(consumer.set_error_text, self.message, self._error_text, self._ending)
         self._inherited.reject(requeue=requeue)
 
 

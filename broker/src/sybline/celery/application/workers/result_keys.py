@@ -4,8 +4,6 @@ The ack would be too late: it follows the result and the task's hooks, often fro
 """
 
 import logging
-from collections.abc import Callable
-from functools import partial
 from typing import Any, Final
 
 from celery import states
@@ -31,17 +29,6 @@ def note_key(request: Any, queue: str) -> None:
         fields["properties"] = {**fields["properties"], _PROPERTY: (queue, str(key))}
 
 
-def has_key(request: Any) -> bool:
-    """Return whether a running task has a key to free."""
-    return _PROPERTY in (request.properties or ())
-
-
-def take_freeing(request: Any) -> Callable[[], None] | None:
-    """Return the call that frees a received task's key, if it has one. The backend then leaves that to the caller."""
-    held = (request.request_dict.get("properties") or {}).pop(_PROPERTY, None)
-    return None if held is None else partial(_free, request.app, *held)
-
-
 class KeyFreeing(Extension):
     """A mixin for a result backend."""
 
@@ -52,7 +39,7 @@ class KeyFreeing(Extension):
         properties = getattr(request, "properties", None) or {}
         if state in states.READY_STATES and _PROPERTY in properties and request.id == task_id:
             _free(self.app, *properties.pop(_PROPERTY))
-        return self._inherited.store_result(task_id, result, state, *values, **options)
+        return super().store_result(task_id, result, state, *values, **options)  # type: ignore[misc]  # see `extend`
 
 
 def _free(app: Any, queue: str, key: str) -> None:

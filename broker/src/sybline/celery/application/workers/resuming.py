@@ -7,13 +7,14 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
-from amqp.exceptions import AMQPError, RecoverableConnectionError
+from amqp.exceptions import AMQPError, ConsumerCancelled, RecoverableConnectionError
 from celery.exceptions import CPendingDeprecationWarning
 from celery.worker import state
 
 from sybline.amqp_codec import extensions
 from sybline.celery.application.workers.locks import RetryingBlueprint
 from sybline.celery.application.workers.pooled import keeping_pooled, list_pooled
+from sybline.celery.application.workers.pulse import Pulse
 from sybline.celery.application.workers.stopping import StoppingConsumer
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.channels import lease_of
@@ -37,7 +38,7 @@ class ResumingConsumer(StoppingConsumer):
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
         app = options["app"]
         chosen = ResumeOptions(app.sybline_options.silence_s, app.sybline_options.grace_s)
-        self.resumer = Resumer(chosen, partial(_ResumingConnection, app))
+        self.resumer = Resumer(chosen, partial(_ResumingConnection, app, self.keepalive.pulse))
         self._resumable: Any = None  # The channel of the tasks.
         self._has_lost_connection = False
         self.Blueprint = with_mixin(self.Blueprint, RetryingBlueprint)
@@ -93,6 +94,10 @@ class ResumingConsumer(StoppingConsumer):
 
     def on_connection_error_after_connected(self, exc: Exception) -> None:
         self._has_lost_connection = True
+        if isinstance(exc, ConsumerCancelled):  # Its queue was deleted.
+            for lease in self.resumer.leases.list_open():
+                if (job := lease.job) is not None and job.message.delivery_info.get("consumer_tag") == exc.reply_text:
+                    lease.is_deleted = True
         self._inherited.on_connection_error_after_connected(exc)
 
     def on_close(self) -> None:
@@ -201,11 +206,12 @@ def _translating_errors() -> Iterator[None]:
 class _ResumingConnection:
     """The `ResumingConnection` of py-amqp."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Any, pulse: Pulse) -> None:
         self._client = app.connection_for_read(heartbeat=app.conf.broker_heartbeat)
         with _translating_errors():
             self._client.ensure_connection(max_retries=0, reraise_as_library_errors=False)
             self._connection = connection = self._client.connection
+            pulse.watch(connection)
             self._channel = connection.channel()
         self.channel = LeaseChannel(connection.client_properties, connection.sock.fileno())
         connection.on_lost = lambda: None  # The socket then outlives `collect`.

@@ -1,0 +1,163 @@
+"""Stops the clock of a task's time limits while it waits for its result backend (ADR-0072).
+
+The pools prefork and gevent enforce limits from outside the task. So the task keeps a `RunClock`, which they read when
+a limit fires. A child process shares it through a file, because billiard has no message for that.
+"""
+
+import os
+import struct
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from functools import cache, partial, partialmethod
+from pathlib import Path
+from time import monotonic
+from typing import Any, Final
+
+from billiard.pool import TimeoutHandler
+from billiard.process import current_process
+from billiard.util import get_temp_dir
+from celery.concurrency import prefork
+
+from sybline.celery import patches
+from sybline.celery.mixins import Extension, extend
+
+_PROPERTY: Final = "sybline_clocks"  # The folder of the files.
+_RECORD: Final = struct.Struct("3d")
+_WAIT_S_MIN: Final = 1.0  # Quicker calls count as the task's time, or a loop that reports progress would never end.
+_POLL_S: Final = 0.25
+_NEVER_S: Final = 1e9
+_clock: Final[ContextVar["RunClock | None"]] = ContextVar("run_clock", default=None)
+
+
+class RunClock:
+    """The waits of one run."""
+
+    def __init__(self, path: Path | None = None) -> None:
+        self._path = path
+        self.began_s, self.waited_s, self.stopped_s = monotonic(), 0.0, 0.0
+
+    def used_s(self) -> float:
+        return (self.stopped_s or monotonic()) - self.began_s - self.waited_s
+
+    def save(self) -> None:
+        if self._path is not None:
+            with suppress(OSError):  # The limit then holds as in plain Celery.
+                descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600)  # A reader must never find it empty.
+                try:
+                    os.write(descriptor, _RECORD.pack(self.began_s, self.waited_s, self.stopped_s))
+                finally:
+                    os.close(descriptor)
+
+
+@contextmanager
+def stopped_clock() -> Iterator[None]:
+    """Keep a block from counting towards the time limits of the running task."""
+    if (clock := _clock.get()) is None or clock.stopped_s:
+        yield
+        return
+    clock.stopped_s = monotonic()
+    try:
+        clock.save()
+        yield
+    finally:
+        waited_s, clock.stopped_s = monotonic() - clock.stopped_s, 0.0
+        clock.waited_s += waited_s if waited_s >= _WAIT_S_MIN else 0.0
+        clock.save()
+
+
+def extend_pool(pool: Any) -> None:
+    """Have a pool that has not started yet read the clocks."""
+    if isinstance(pool, prefork.TaskPool):
+        _patch_billiard()
+    elif (module := sys.modules.get("celery.concurrency.gevent")) and isinstance(pool, module.TaskPool):
+        extend(pool, _GeventPool)
+
+
+# --- prefork ---
+def share_clock(request: Any, pool: Any) -> None:
+    """Tell the process that will run a received task where to keep its clock, if it has a limit."""
+    if isinstance(pool, prefork.TaskPool):
+        own = (*request.time_limits, request.task.time_limit, request.task.soft_time_limit)
+        if any((*own, pool.options.get("timeout"), pool.options.get("soft_timeout"))):
+            request.request_dict["properties"] = {**request.request_dict["properties"], _PROPERTY: get_temp_dir()}
+
+
+def start_clock(request: Any) -> None:
+    """Begin a run in a child process."""
+    if folder := request.properties.pop(_PROPERTY, None):
+        _clock.set(RunClock(_path_of(folder, current_process())))
+
+
+def _path_of(folder: str, process: Any) -> Path:
+    return Path(folder, f"sybline-clock-{getattr(process, 'index', '')}")  # A new process inherits the index.
+
+
+@cache
+def _patch_billiard() -> None:
+    for patch, is_soft in ((patches.SOFT_TIME_LIMIT, True), (patches.HARD_TIME_LIMIT, False)):
+        patch.apply(TimeoutHandler, partialmethod(_fire_if_due, getattr(TimeoutHandler, patch.attribute), is_soft))
+
+
+def _fire_if_due(handler: Any, fire: Callable[[Any, Any], None], is_soft: bool, job: Any) -> None:
+    request = getattr(job._timeout_callback, "__self__", None)
+    if (clock := _read_clock(handler, job, request)) is None:
+        fire(handler, job)
+        return
+    limit_s = (job._soft_timeout or handler.t_soft) if is_soft else (job._timeout or handler.t_hard)
+    postponed = vars(job).setdefault("sybline_postponed", set())
+
+    def check_again() -> None:
+        postponed.discard(is_soft)
+        if not job.ready():
+            _fire_if_due(handler, fire, is_soft, job)
+
+    if (left_s := limit_s - clock.used_s()) <= 0:
+        fire(handler, job)
+    elif is_soft not in postponed:  # A stopping pool reports a limit again each second.
+        postponed.add(is_soft)
+        request.job_consumer.timer.call_after(max(left_s, _POLL_S), check_again)
+
+
+def _read_clock(handler: Any, job: Any, request: Any) -> RunClock | None:
+    """Return the clock of a run that has waited, or is waiting."""
+    process = next((each for each in handler.processes if each.pid == job._worker_pid), None)
+    folder = getattr(request, "request_dict", {}).get("properties", {}).get(_PROPERTY)
+    if folder and process is not None:
+        with suppress(OSError, struct.error):  # No run of this process has called the backend.
+            clock = RunClock()
+            clock.began_s, clock.waited_s, clock.stopped_s = _RECORD.unpack(_path_of(folder, process).read_bytes())
+            if clock.began_s >= job._time_accepted and (clock.waited_s or clock.stopped_s):
+                return clock
+    return None
+
+
+# --- gevent ---
+class _GeventPool(Extension):
+    """Celery's own timer cannot be stopped, so it gets an endless one. It still handles the `Timeout`."""
+
+    timeout: float | None
+
+    def on_apply(self, target: Callable[..., Any], *values: Any, **options: Any) -> Any:
+        if limit_s := self.timeout if options.get("timeout") is None else options["timeout"]:
+            target, on_timeout = partial(_run_within, limit_s, target), options["timeout_callback"]
+            options |= {"timeout": _NEVER_S, "timeout_callback": lambda soft, _: on_timeout(soft, limit_s)}
+        return self._inherited.on_apply(target, *values, **options)
+
+
+def _run_within(limit_s: float, target: Callable[..., Any], /, *values: Any, **options: Any) -> Any:
+    gevent = sys.modules["gevent"]
+    task, clock = gevent.getcurrent(), RunClock()
+    _clock.set(clock)
+
+    def watch() -> None:
+        while (left_s := limit_s - clock.used_s()) > 0:
+            gevent.sleep(max(left_s, _POLL_S) if clock.stopped_s else left_s)
+        task.kill(gevent.Timeout(limit_s), block=False)
+
+    watcher = gevent.spawn(watch)
+    try:
+        return target(*values, **options)
+    finally:
+        watcher.kill(block=False)
