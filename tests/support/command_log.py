@@ -592,12 +592,13 @@ class CommandLog:
         rng = self._rng
         caller, queue, key = self._caller(), rng.choice(QUEUES), rng.choice(KEYS)
         some = ranges_of(self._some_positions()) if self._machine.version > versions.FIRST else ()
+        only_backlog = key == KEYS[0] and self._machine.version >= versions.PURGE_OF_BACKLOG
         return rng.choice(
             (
                 DeleteQueue(caller, queue),
                 Purge(caller, queue, positions=some),
                 Redrive(caller, queue, 5, positions=some, idempotency_key="k1" if some else ""),
-                Purge(caller, queue, rng.random() < 0.5),
+                Purge(caller, queue, rng.random() < 0.5, only_backlog=only_backlog),
                 Redrive(caller, queue, rng.randint(1, 5), rng.choice(("", "", "a"))),
                 Bind(caller, queue, key),
                 Bind(caller, queue, key),

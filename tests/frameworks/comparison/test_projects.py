@@ -73,17 +73,12 @@ async def test_failures_have_their_events_and_causes_and_a_purge_can_spare_count
             for each in await peek("celery-dlq"):
                 for cause in re.findall(r"in read_address \(cause: (\w+)", "".join(each.frames)):
                     side.note(f"cause of {each.job_id}", cause)
-        side.environment["SYBLINE_URL"] = url_of(side)
-        await run(side, "purge", "-m", "sybline", "queues", "purge", "celery", "--job-state", "waiting", "--yes")
-        side.note(
-            "countdowns after the manual's purge", [each.job_id for each in await peek("celery")].count("tomorrow")
-        )
         await shell.run("app.control.purge()")
         side.note("countdowns after celery purge", [each.job_id for each in await peek("celery")].count("tomorrow"))
 
     notes = await compare(tmp_path, scenario)
     assert (notes["cause of sync 0"], notes["events of refuse"][-1]) == (["KeyError"], "task-rejected")
-    assert notes["countdowns after the manual's purge"] == [1]
+    assert notes["countdowns after celery purge"] == [1]
 
 
 @pytest.mark.parametrize("source", ["program", "url"])

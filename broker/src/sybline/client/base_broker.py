@@ -272,7 +272,8 @@ class BaseBroker(ExchangeMethods, JobMethods):
         Args:
             name: The name of the queue.
             key: The routing key to bind. Default: the name.
-            dead_letters: Also create the dead-letter queue `NAME-dlq`.
+            dead_letters: Create the dead-letter queue `NAME-dlq` now, and keep expired and dropped messages there too.
+                Otherwise a lasting queue without `queue_type` gets it for the first message that fails for good.
             queue_type: `classic` or `quorum`, for a queue with RabbitMQ's defaults instead, as AMQP declares it.
                 `stream` for one that keeps its messages after they are read.
             arguments: RabbitMQ's arguments, such as `{"x-max-length": 10}`. They require `queue_type`.
@@ -283,8 +284,7 @@ class BaseBroker(ExchangeMethods, JobMethods):
         Keyword Args:
             max_messages (int): Maximum queue length, including scheduled messages, and by default unacked ones.
             max_bytes (int): Maximum total size of the message bodies. 0 means no limit.
-            max_attempts (int): Failed attempts until a message is dead-lettered, or deleted if there is no
-                dead-letter queue. 0 means no limit.
+            max_attempts (int): Failed attempts until a message is dead-lettered. 0 means no limit.
             overflow (str): What a full queue does: `reject` the publish (the default), `skip` this queue only, or
                 `drop_oldest`. Exclusive and auto-delete queues skip by default, and cannot reject.
             limits_exclude_unacked (bool): Do not count unacked messages toward `max_messages` and `max_bytes`.

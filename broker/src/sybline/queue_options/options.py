@@ -71,7 +71,7 @@ class QueueOptions:
             zero="no limit, a failed message is always requeued",
             is_optional_in_proto=True,
             label="Max attempts",
-            description="failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue",
+            description="failed attempts until a message is dead-lettered",
         )
     )
     overflow: Overflow | None = _option(  # noqa: RUF009 - it returns a `field`

@@ -161,8 +161,8 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
         None,
     )
     max_attempts: int | None = field(
-        "Failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue; 0 means no "
-        "limit. Defaults to the cluster setting queues.deliveries.",
+        "Failed attempts until a message is dead-lettered; 0 means no limit. "
+        "Defaults to the cluster setting queues.deliveries.",
         None,
         format="int64",
         minimum=0,

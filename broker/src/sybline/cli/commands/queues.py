@@ -13,7 +13,7 @@ from sybline.cli.commands.filter_flags import add_filter_flags
 from sybline.cli.commands.groups import add_group_flag, change_group, list_overrides
 from sybline.cli.commands.option_flags import add_option_flags, parse_queue_arguments
 from sybline.cli.commands.previews import add_preview_flags, confirm_change, dry_run
-from sybline.cli.commands.queue_messages import format_queue_arguments, get_queue
+from sybline.cli.commands.queue_messages import get_queue
 from sybline.cli.commands.queue_texts import (
     NOBODY,
     describe_access,
@@ -433,17 +433,7 @@ async def _allow(client: MemberClient, arguments: Namespace) -> CommandResult:
         [*(entry for entry in entries if entry != NOBODY or not added), *added]
         for entries, added in ((access.producers, arguments.publish), (access.consumers, arguments.consume))
     ]
-    shown = await _set_access(client, arguments.name, *sides)
-    if (
-        arguments.consume
-        and (letters := queue.dead_letter_queue)
-        and not (await get_queue(client, letters)).access.consumers
-    ):
-        advice = f"`sybline queues allow {format_queue_arguments(arguments, letters)} --consume USER` restricts it"
-        print(
-            escape_controls(f"sybline: the dead-letter queue {letters} has no access list; {advice}"), file=sys.stderr
-        )
-    return shown
+    return await _set_access(client, arguments.name, *sides)
 
 
 @QUEUES.command(
@@ -460,7 +450,7 @@ async def _disallow(client: MemberClient, arguments: Namespace) -> CommandResult
         ("consume", access.consumers, arguments.consume),
     ):
         if gone and not entries:
-            print(f"sybline: the queue has no list for {name}, so roles decide; `allow` starts one", file=sys.stderr)
+            print(f"sybline: the queue has no list of its own for {name}; `allow` starts one", file=sys.stderr)
         left = [entry for entry in entries if entry not in gone]
         if entries and not left:
             raise CommandFailed(

@@ -89,7 +89,7 @@ class BlockingMessage(Delivered):
     def reject(
         self, *, error: BaseException | str | None = None, wait: bool = False, timeout: float | None = None
     ) -> None:
-        """Dead-letter the message, or delete it if its queue has no dead-letter queue.
+        """Dead-letter the message. Only a temporary, classic or quorum queue without a dead-letter target deletes it.
 
         Args:
             error: Why it failed, as an exception or a text. Peeks show its first 512 bytes.

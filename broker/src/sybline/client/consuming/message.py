@@ -142,7 +142,7 @@ class Message(Delivered):
         return self._settle("returned", timeout, read_delay_ms(delay), describe_error(error))
 
     def reject(self, *, error: BaseException | str | None = None, timeout: float | None = None) -> Confirmation:
-        """Dead-letter the message, or delete it if its queue has no dead-letter queue.
+        """Dead-letter the message. Only a temporary, classic or quorum queue without a dead-letter target deletes it.
 
         Args:
             error: Why it failed, as an exception or a text. Peeks show its first 512 bytes.
