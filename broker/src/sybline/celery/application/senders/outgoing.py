@@ -86,7 +86,7 @@ class OutgoingTask:
 
     def outlasts_outage(self, app: Any) -> bool:
         """Return whether the task continues a job, and its application has left the retries of a send on."""
-        outer = current_send.get()  # Error callbacks have one, also where no task is running.
+        outer = current_send.get()  # The result backend sets one for error callbacks and the bodies of chords.
         continues_job = (outer is not None and outer.continues_job) or self.continued_request(app) is not None
         return continues_job and bool(self.call.get("retry", app.conf.task_publish_retry))
 

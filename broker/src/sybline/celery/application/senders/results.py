@@ -13,13 +13,14 @@ from sybline.celery.application.connections import as_kombu_error, new_send
 from sybline.celery.application.senders.outgoing import FullQueueError, Notice
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline
 from sybline.celery.mixins import Extension
+from sybline.client.amqp_workers.failover import Send
 
 _is_from_worker: ContextVar[bool | None] = ContextVar("is_from_worker", default=None)  # Set while a result is stored.
 log = logging.getLogger(__name__)
 
 
 class ResultSending(Extension):
-    """A mixin for a result backend."""
+    """A mixin for a result backend. What it sends at a job's end waits until the broker has confirmed it."""
 
     app: Any
 
@@ -31,6 +32,14 @@ class ResultSending(Extension):
         context = copy_context()  # No interruption can leave the variable set for a later task.
         context.run(_is_from_worker.set, bool(getattr(request, "delivery_info", None)))
         return context.run(store, *values, **options)
+
+    def _call_task_errbacks(self, *values: Any, **options: Any) -> Any:
+        with Send(continues_job=True):  # A worker's main process calls these two, where no task is running.
+            return super()._call_task_errbacks(*values, **options)  # type: ignore[misc]
+
+    def on_chord_part_return(self, *values: Any, **options: Any) -> Any:
+        with Send(continues_job=True):
+            return super().on_chord_part_return(*values, **options)  # type: ignore[misc]
 
 
 def choose_pool(app: Any, pool: Any) -> Any:

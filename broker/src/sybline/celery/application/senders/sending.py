@@ -33,7 +33,7 @@ from sybline.celery.messages import ETA_HEADER, pack_properties
 from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
-from sybline.client.amqp_workers.failover import CONNECT_S, Send
+from sybline.client.amqp_workers.failover import CONNECT_S
 from sybline.client.amqp_workers.producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 from sybline.util.signatures import read_signature
@@ -139,10 +139,6 @@ class _Backend(ResultSending, JobBackend):
     def iter_native(self, *values: Any, **options: Any) -> Any:
         flush_batches()
         return self._inherited.iter_native(*values, **options)
-
-    def _call_task_errbacks(self, *values: Any, **options: Any) -> Any:
-        with Send(continues_job=True):
-            return super()._call_task_errbacks(*values, **options)
 
 
 class _Amqp(Extension):
