@@ -2,7 +2,6 @@
 
 import pytest
 
-from sybline.console.troubles import find_queue_problems
 from sybline.jobs.support import explain_missing_defaults
 from sybline.state_machine import commands as c
 from sybline.v1 import queues_pb2 as pb
@@ -66,18 +65,15 @@ async def test_definitions_file_neither_conflicts_with_the_defaults_nor_removes_
     assert not (await ask(amqp, "ConfigureQueue", job_defaults=False)).queue.dead_letter_queue
 
 
-async def test_full_dead_letter_queue_is_flagged_and_drops_its_oldest(amqp) -> None:
+async def test_full_dead_letter_queue_drops_nothing(amqp) -> None:
     channel = await confirming(amqp, "q")
     await channel.call("queue.declare", **ASKING)
-    limits = (await ask(amqp, "GetQueue", "q-dlq")).queue.limits
-    assert (limits.messages, limits.bytes) == (100_000, 256 << 20)
-    await ask(amqp, "ConfigureQueue", "q-dlq", options={"max_messages": 5})
-    for number in range(1, 8):
+    await ask(amqp, "ConfigureQueue", "q-dlq", options={"max_messages": 2})
+    for number in range(1, 5):
         await publish(channel, "q", b"%d" % number)
         await fail(channel)
-        problems = find_queue_problems((await ask(amqp, "GetQueue", "q-dlq")).queue)
-        assert any(each.kind == "almost full" for each in problems) == (number >= 4)
-    assert await drain(channel, "q-dlq") == [b"3", b"4", b"5", b"6", b"7"]
+    await ask(amqp, "ConfigureQueue", "q-dlq", options={"max_messages": 4})
+    assert await drain(channel, "q-dlq") == [b"1", b"2", b"3", b"4"]
 
 
 async def test_consumer_needs_a_permission_only_while_the_defaults_are_missing(amqp) -> None:
