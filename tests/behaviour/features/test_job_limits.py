@@ -81,7 +81,7 @@ async def test_file_and_request_that_name_no_limits_keep_them(amqp) -> None:
 @pytest.mark.slow
 async def test_dramatiq_does_not_consume_a_queue_whose_limits_it_cannot_apply(caplog, monkeypatch) -> None:
     rejected = {"x-sybline-job-defaults": True, "x-sybline-job-limits": {"unknown_to_the_member": 1}}
-    monkeypatch.setattr("sybline.dramatiq.broker.job_defaults_arguments", lambda *_: rejected)
+    monkeypatch.setattr("sybline.jobs.support.job_defaults_arguments", lambda *_: rejected)
     async with serving_amqp() as amqp:
         broker = SyblineBroker(url=url_of(amqp), queues={"default": {"max_unacked": 1}, "mial": {}})
         broker.declare_queue("default")

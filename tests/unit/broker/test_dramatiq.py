@@ -73,6 +73,16 @@ async def test_command_line_redrives_only_the_queue_that_it_is_given(monkeypatch
         assert [each.call for each in await peek(amqp)] == ["fail('acme')"]
 
 
+@pytest.mark.parametrize(("days", "left"), [(7, 1), (1, 0)])
+async def test_failed_job_outlasts_the_default_week_but_no_chosen_limit(days: int, left: int, monkeypatch) -> None:
+    monkeypatch.setattr("dramatiq.brokers.rabbitmq.DEAD_MESSAGE_TTL", days * 86_400_000)
+    async with serving() as (amqp, broker):
+        await asyncio.to_thread(dramatiq.actor(fail, broker=broker, max_retries=0).send, "acme")
+        await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
+        amqp.api.log.advance(8 * 86_400)
+        assert len(await peek(amqp, "default.XQ")) == left
+
+
 async def test_old_worker_retries_a_message_with_a_new_argument() -> None:
     async with serving() as (amqp, broker):
         await asyncio.to_thread(broker.enqueue, dramatiq.Message("default", "fail", ("acme",), {"full": True}, {}))

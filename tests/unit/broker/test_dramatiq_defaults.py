@@ -17,7 +17,7 @@ async def test_worker_consumes_only_once_its_queue_keeps_failed_jobs(caplog, mon
         await asyncio.to_thread(dramatiq.actor((ran := list[int]()).append, broker=broker).send, 1)
         rejected = {"x-sybline-job-defaults": True, "x-sybline-job-limits": {"unknown_to_the_member": 1}}
         with monkeypatch.context() as patch:
-            patch.setattr("sybline.dramatiq.broker.job_defaults_arguments", lambda *_: rejected)
+            patch.setattr("sybline.jobs.support.job_defaults_arguments", lambda *_: rejected)
             async with working(broker):
                 await wait_for(lambda: caplog.text.count("sybline queues update default") > 1, what="it says why")
                 assert queue(amqp).ready == 1

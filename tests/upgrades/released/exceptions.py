@@ -9,6 +9,7 @@ OLDER = "It starts a release before 0.11.0, whose programs need not work any lon
 TRANSPORT = "It uses Celery's transport sybline://, which is gone."
 BELOW_FLOOR = "Its members serve at a state version below 11."
 PRIVATE = "It uses a private name that is gone. Today's test has the same steps."
+PREFETCH = "It waits until a dramatiq worker has two jobs for one thread. The second one would start despite a pause."
 
 # A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
 NOTES: dict[str, str] = {}
@@ -83,5 +84,7 @@ TESTS: dict[str, str] = {
     "unit/broker/client/test_vhosts.py::test_virtual_host_is_verified_once": (
         "It counts the calls of WhoAmI, which the check of the members' release replaces."
     ),
+    "unit/broker/test_dramatiq.py::test_paused_worker_gives_up_its_waiting_jobs": PREFETCH,
+    "unit/broker/test_dramatiq.py::test_second_worker_of_a_process": PREFETCH,
     "unit/broker/test_dramatiq.py::test_sender_keeps_no_connection_from_before_an_upgrade": BELOW_FLOOR,
 }

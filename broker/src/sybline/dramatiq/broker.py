@@ -38,14 +38,8 @@ from sybline.dramatiq.resuming import PikaResumingConnection, open_lease_channel
 from sybline.jobs.endings import Ending
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
-from sybline.jobs.queue_limits import WorkerLimits, explain_missing_limits, read_queue_limits
-from sybline.jobs.support import (
-    UnsupportedBrokerError,
-    check_amqp_server,
-    explain_missing_defaults,
-    job_defaults_arguments,
-    read_history_ms,
-)
+from sybline.jobs.queue_limits import WorkerLimits, read_queue_limits
+from sybline.jobs.support import UnsupportedBrokerError, apply_job_defaults, check_amqp_server, read_history_ms
 
 _ADMIN_MIDDLEWARE: Final = ("django_dramatiq.middleware", "AdminMiddleware")
 _RESEND_PAUSE_S: Final = 1.0
@@ -329,16 +323,22 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     def _set_job_defaults(self, queue: str) -> None:
         """Raise ConnectionClosed unless the queue keeps failed jobs. dramatiq logs that, and tries again."""
-        request = self._limits.request_for(queue)
+        vhost, request = self._list_members()[0].virtual_host, self._limits.request_for(queue)
         try:
-            self.channel.queue_declare(queue, passive=True, arguments=job_defaults_arguments(self._history_ms, request))
-        except ChannelClosedByBroker as error:
-            if request.limits:
-                raise ConnectionClosed(explain_missing_limits(queue, error)) from None
-            vhost = self.connection._impl.params.virtual_host
-            raise ConnectionClosed(explain_missing_defaults(queue, vhost, error, self._history_ms)) from None
+            problem = apply_job_defaults(queue, vhost, self._history_ms, request, partial(self._declare, queue))
         except AMQPConnectionError as error:
             raise ConnectionClosed(error) from None
         finally:
             del self.connection  # Nothing in this thread would send its heartbeats.
+        if problem:
+            raise ConnectionClosed(problem)
         self._limits.note_deployed(queue)
+
+    def _declare(self, queue: str, arguments: dict[str, object]) -> Exception | None:
+        """Return the error if the broker has rejected the arguments."""
+        try:
+            self.channel.queue_declare(queue, passive=True, arguments=arguments)
+        except ChannelClosedByBroker as error:
+            del self.channel
+            return error  # type: ignore[no-any-return]  # pika is not checked
+        return None
