@@ -11,9 +11,9 @@ from sybline_operator.planning.decision import Goal, Plan
 from sybline_operator.planning.observation import ObservedIntegrity
 from sybline_operator.planning.reasons import Refusal
 from sybline_operator.status import Condition, build_cluster_status, list_remarks, stalled_condition, with_problems
+from tests.unit.operator.conditions import HEALTHY
 from tests.unit.operator.kube import CLUSTER, Kube, reconcile_once, settle
 from tests.unit.operator.planner_loop import settle as settle_world
-from tests.unit.operator.test_remedies import HEALTHY
 from tests.unit.operator.world import World
 
 SERVES = "3 of 3 members serve"

@@ -11,16 +11,9 @@ from sybline_operator.planning.troubles import DegradedReason
 from sybline_operator.status import Condition, stalled_condition
 from sybline_operator.topology.resources import Reason
 from tests.support.repository import ROOT
+from tests.unit.operator.conditions import HEALTHY
 
 SECTION = (ROOT / "docs/operations/troubleshooting.md").read_text().partition("\n## Reasons in the status\n")[2]
-HEALTHY = [
-    Condition("SpecValid", True, "Accepted"),
-    Condition("Available", True, "Serving"),
-    Condition("TLSReady", True, "Serving"),
-    Condition("Degraded", False, "AllFit"),
-    Condition("Paused", False, "Running"),
-    Condition("Progressing", False, "Done"),
-]
 
 
 def listed_under(heading: str) -> set[str]:
