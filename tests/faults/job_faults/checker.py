@@ -13,17 +13,19 @@ from tests.faults.job_faults.plan import ENDING_LEASES
 
 SENDER_S, WORKER_S = 15.0, 30.0  # What a silent member may cost, as the manual states it.
 HURRIED, DEADLINE_S = "hurried", 4.0  # The web process whose sends have a deadline.
+BLOCKED = "worker3"  # A worker on the pool `solo`, whose only slot has a long job during each fault.
 IN_FLIGHT_S = 2.0  # What happens this soon after a fault's start may not have met it.
 COUNTDOWN_S = 3.0
 PREFETCHED_S = 4.0  # A job that was delivered during a fault may start this long after it.
 _LOG_TIME_S = 0.1  # The broker's clock may differ from ours by this much.
 _INPUTS = {"joined": 4, "chained": 1}  # The number of results that the last task of a view takes.
+_WITH_CALLBACKS = ("linked", "failing")  # Their callbacks add `/success` and `/error`.
 _SEND_ERRORS = ("OperationalError", "ConnectionClosed", "ConnectionFailed")
 
 
 @dataclass(frozen=True)
 class Note:
-    event: str  # call, return, raise, result, closed; start, end; tick
+    event: str  # call, return, raise, result, closed, sent, reread; start, end; tick
     name: str
     process: str
     at_s: float
@@ -36,7 +38,7 @@ class Period:
     """The time from the start of a fault to its repair."""
 
     fault: str
-    is_outage: bool  # The cluster cannot store a task.
+    is_outage: bool  # The application cannot send or finish a task.
     began_s: float
     ended_s: float
 
@@ -91,6 +93,7 @@ class History:
             who = "the schedulers" if note.event == "tick" else note.process
             after_s = note.at_s - since_s
             found[who] = min(found.get(who, math.inf), after_s if after_s > IN_FLIGHT_S else math.inf)
+        found.pop(BLOCKED, None)
         return found
 
 
@@ -105,6 +108,7 @@ def check(history: History, periods: Sequence[Period], dead_letters: set[str], s
         found += [f"{name} {text}" for text in texts]
     for name in history.confirmed():
         found += [f"{name} {text}" for text in _check_outcome(history, name, name in dead_letters)]
+        found += [f"{name} {text}" for text in _check_callbacks(history, name)]
     return found
 
 
@@ -132,7 +136,9 @@ def _check_workers(history: History, period: Period | None, slack_s: float) -> I
 
 
 def _count_sends(history: History, name: str) -> int:
-    """Return how often a task was sent. A chain's link is sent by each run of the link before it."""
+    """Return how often a task was sent. Each run of a task sends its callback, or the next link of its chain."""
+    if name.endswith(("/success", "/error")):
+        return len(history.find("start", name.rpartition("/")[0]))
     return len(history.find("end", f"{name}/0")) if name.startswith("chained") and "/" not in name else 1
 
 
@@ -153,7 +159,7 @@ def _check_repeats(history: History, name: str, periods: Sequence[Period], is_de
     if sum(each.at_s < excused_from_s for each in starts) > max(sends, 1):
         yield f"started {len(starts)} times: {', '.join(f'in {each.process} at {each.at_s:.1f}' for each in starts)}"
     last_s = max(each.at_s for each in starts + ends)
-    if is_dead_letter and not name.startswith("failing") and last_s + IN_FLIGHT_S < excused_from_s:
+    if is_dead_letter and not name.startswith(("failing", "overdue")) and last_s + IN_FLIGHT_S < excused_from_s:
         yield "is a dead letter, although neither it nor its worker has failed"
 
 
@@ -172,17 +178,36 @@ def _check_runs(history: History, name: str) -> Iterator[str]:
         yield "ran beside an equal unique task"
 
 
+def _has_succeeded(history: History, name: str) -> bool:
+    return bool(history.find("end", name)) and not name.startswith(("failing", "requeued"))
+
+
 def _check_outcome(history: History, name: str, is_dead_letter: bool) -> Iterator[str]:
-    is_duplicate, fails = name.endswith("/duplicate"), name.startswith(("failing", "requeued"))
+    is_dropped, has_succeeded = (
+        name.endswith("/duplicate") or name.startswith("expiring"),
+        _has_succeeded(history, name),
+    )
     returned = [each.value for each in history.find("end", name)]
-    if not (returned or is_dead_letter or is_duplicate):
+    if not (returned or is_dead_letter or is_dropped):
         yield "has neither run nor become a dead letter"
-    elif fails and not is_dead_letter:
-        yield "has failed, but is no dead letter"
+    elif returned and has_succeeded == is_dead_letter:
+        yield "has succeeded, but is a dead letter" if has_succeeded else "has failed, but is no dead letter"
     if not (results := history.find("result", name)):
         yield "has no final result"
-        return
-    state, value = results[0].value
-    is_true = {"SUCCESS": value in returned and not fails, "FAILURE": is_dead_letter, "REVOKED": is_duplicate}
-    if not is_true[state]:
-        yield f"has the untrue result {state} {value}"
+    for state, value in (each.value for each in results):  # Its sender reads it as soon as it can, and at the end.
+        is_true = {
+            "SUCCESS": has_succeeded and value in returned,
+            "FAILURE": is_dead_letter and not has_succeeded,
+            "REVOKED": is_dropped and not returned,
+        }
+        if not is_true.get(state):
+            yield f"has the untrue result {state} {value}"
+
+
+def _check_callbacks(history: History, name: str) -> Iterator[str]:
+    if name.startswith(_WITH_CALLBACKS):
+        due, other = ("success", "error") if _has_succeeded(history, name) else ("error", "success")
+        if not history.find("end", f"{name}/{due}"):
+            yield f"has lost its {due} callback"
+        if history.find("start", f"{name}/{other}"):
+            yield f"has run its {other} callback"

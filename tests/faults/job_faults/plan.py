@@ -1,14 +1,14 @@
-"""What a seed stands for. Consecutive seeds take the applications and the faults in turn."""
+"""What a seed stands for. Consecutive seeds take the applications, the pools and the faults in turn."""
 
 import random
 from dataclasses import dataclass
 
 # A seed has one fault that takes clients long to notice, and two others.
-LONG = ("hang", "partition", "lost-majority", "silent-path")
-SHORT = ("crash", "broken-connections", "alarm", "slow-start", "crash-of-all", "stops")
-OUTAGES = ("lost-majority", "alarm", "crash-of-all")
-# A member ends the leases of a connection that is reset, and all its leases after a long time without a majority.
-ENDING_LEASES = ("broken-connections", "lost-majority")
+LONG = ("hang", "partition", "lost-majority", "silent-path", "backend-hang")
+SHORT = ("crash", "broken-connections", "alarm", "slow-start", "crash-of-all", "stops", "proxy-restart")
+OUTAGES = ("lost-majority", "alarm", "crash-of-all", "proxy-restart", "backend-hang")
+ENDING_LEASES = ("lost-majority",)  # A member ends all its leases after a long time without a majority.
+POOLS = {"celery": ("threads", "solo", "eventlet", "prefork", "gevent"), "dramatiq": ("threads", "gevent")}
 _APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
 _LAYERS = ("", "celery-5.6")
 
@@ -21,10 +21,12 @@ class Plan:
     layer: str  # An older Celery, as the comparison installs it.
     has_one_address: bool
     faults: tuple[str, ...]
+    pools: tuple[str, ...]  # Of its two workers.
 
     def __str__(self) -> str:
         addresses = "one address" if self.has_one_address else "all members listed"
-        return f"seed {self.seed}: {self.layer or self.framework}, results in {self.backend}, {addresses}"
+        workers = f"{self.layer or self.framework} on {' and '.join(self.pools)}"
+        return f"seed {self.seed}: {workers}, results in {self.backend}, {addresses}"
 
 
 def plan_of(seed: int) -> Plan:
@@ -34,4 +36,5 @@ def plan_of(seed: int) -> Plan:
     layer = _LAYERS[turn % len(_LAYERS)] if framework == "celery" else ""
     faults = [LONG[(turn + index) % len(LONG)], *(SHORT[(2 * turn + index + each) % len(SHORT)] for each in (0, 1))]
     rng.shuffle(faults)
-    return Plan(seed, framework, backend, layer, rng.random() < 0.4, tuple(faults))
+    pools = tuple(POOLS[framework][(2 * turn + index + each) % len(POOLS[framework])] for each in (0, 1))
+    return Plan(seed, framework, backend, layer, rng.random() < 0.4, tuple(faults), pools)

@@ -1,8 +1,9 @@
-"""A proxy for AMQP that breaks connections before or within a chosen frame."""
+"""Proxies that restart, and one for AMQP that breaks connections before or within a chosen frame."""
 
 import asyncio
 import contextlib
 import random
+from collections.abc import Iterator
 from typing import Any
 
 from tests.support.balancer import Balancer
@@ -32,7 +33,20 @@ class Breaker:
         return frame[: self._rng.choice((0, self._rng.randrange(len(frame))))]
 
 
-class BreakingProxy(Balancer):
+class RestartingProxy(Balancer):
+    @contextlib.contextmanager
+    def restarting(self) -> Iterator[None]:
+        """Reset all connections, and end each new one at once for the time of a block."""
+        is_ready, self._is_ready = self._is_ready, lambda _: False
+        for each in list(self._sockets):
+            each.abort()
+        try:
+            yield
+        finally:
+            self._is_ready = is_ready
+
+
+class BreakingProxy(RestartingProxy):
     def __init__(self, breaker: Breaker, addresses: list[str], **options: Any) -> None:
         super().__init__(addresses, **options)
         self._breaker = breaker

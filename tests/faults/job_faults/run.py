@@ -10,19 +10,21 @@ import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from tests.faults.chaos.alarms import memory_alarm
 from tests.faults.job_faults import long_jobs
 from tests.faults.job_faults.backend_outage import fail_backend
-from tests.faults.job_faults.checker import HURRIED, IN_FLIGHT_S, WORKER_S, History, Period, check
+from tests.faults.job_faults.checker import BLOCKED, HURRIED, IN_FLIGHT_S, WORKER_S, History, Period, check
 from tests.faults.job_faults.plan import OUTAGES, Plan
-from tests.faults.job_faults.scene import WORKERS, Scene
+from tests.faults.job_faults.scene import Scene
 from tests.support.waiting import HANG_S
 
-_OUTAGE_S = {"alarm": 12, "crash-of-all": 4, "lost-majority": 22}
+_OUTAGE_S = {"alarm": 12, "crash-of-all": 4, "lost-majority": 22, "proxy-restart": 1.5, "backend-hang": 22}
 _PROBE_S = 10.0  # A load balancer needs this long to notice a silent member.
 _LEASE_S = 20.0  # The leases of a lost member expire within 15 s, and a second copy then needs time to start.
+_GRACE_S = 8.0  # The same for a connection that was reset, whose leases last for 5 s.
 _BREAKS, _BREAK_PAUSE_S = 12, 0.5
 _CALLS = 3  # Of each web process, which show that it has recovered.
 
@@ -39,14 +41,20 @@ async def run_plan(plan: Plan, directory: Path, *, release: str, slack_s: float)
     rng = random.Random(plan.seed)
     async with AsyncExitStack() as stack:
         await scene.start(stack)
-        programs = len(WORKERS) + (plan.framework == "celery")
+        programs = len(scene.pools.keys() - {BLOCKED}) + (plan.framework == "celery")
         has_started = await scene.wait(lambda history: len(history.resumed_after_s(0)) == programs, 2 * HANG_S)
         assert has_started, "the application has not started"
         for fault in plan.faults:
             await long_jobs.start(scene)
             victim = rng.choice(await scene.list_delivering_members())
             periods.append(await _run_fault(scene, fault, victim, slack_s))
-        violations = await _finish(scene, WORKER_S + 4 * slack_s) + await scene.check_workers()
+        (directory / "closed").touch()
+        violations = await _finish(scene, WORKER_S + 4 * slack_s)
+        await fail_backend(scene)
+        violations += await _finish(scene, WORKER_S + 4 * slack_s) + await scene.check_workers()
+        (directory / "reread").touch()
+        has_read = await scene.wait(lambda history: len(history.find("reread")) == len(scene.webs), HANG_S)
+        assert has_read, "the results were not read again"
         violations += [
             f"member {each.id} has waited for its whole drain time"
             for each in scene.cluster.members.values()
@@ -54,7 +62,6 @@ async def run_plan(plan: Plan, directory: Path, *, release: str, slack_s: float)
         ]
         history = scene.history()
         violations += check(history, periods, await scene.read_dead_letters(), slack_s)
-        violations += await fail_backend(scene, slack_s) if plan.framework == "celery" else ()
     longest_s: dict[str, float] = {}
     for period, calls in history.calls_by_period(periods).items():
         for call in calls if period else ():
@@ -86,8 +93,10 @@ async def _run_fault(scene: Scene, fault: str, victim: int, slack_s: float) -> P
     period = Period(fault, fault in OUTAGES, began_s, time.monotonic())
     if fault in (*OUTAGES, "broken-connections", "stops"):
         await _wait_for_recovery(scene, slack_s)
-    # The time in which all members are down does not count for a lease.
-    await _outlast_leases(period.ended_s if fault == "crash-of-all" else began_s)
+    if fault in ("proxy-restart", "broken-connections"):
+        await asyncio.sleep(period.ended_s + _GRACE_S - time.monotonic())
+    else:  # The time in which all members are down does not count for a lease.
+        await _outlast_leases(period.ended_s if fault == "crash-of-all" else began_s)
     long_jobs.release(scene, long_jobs.OUTLASTING)
     # A call that this fault has blocked must not count for the next one.
     await scene.wait(
@@ -101,13 +110,18 @@ def _injected(scene: Scene, fault: str, victim: int) -> Iterator[None]:
     cluster, member = scene.cluster, scene.cluster[victim]
     others = cluster.members.keys() - {victim}
     killed = {"crash": {victim}, "slow-start": {victim}, "lost-majority": others, "crash-of-all": cluster.members}
+    paths = {
+        "silent-path": partial(scene.silenced, victim),
+        "proxy-restart": scene.restarting_proxies,
+        "backend-hang": scene.hanging_backend,
+    }
     with ExitStack() as repairs:
         for each in killed.get(fault, ()):
             cluster[each].kill()
         if fault in ("hang", "partition", "slow-start", "silent-path"):
             scene.unready_since_s[victim] = time.monotonic() + _PROBE_S
-        if fault == "silent-path":
-            repairs.enter_context(scene.silenced(victim))
+        if fault in paths:
+            repairs.enter_context(paths[fault]())
         if fault == "hang":
             member.pause()
             repairs.callback(member.resume)
@@ -153,13 +167,12 @@ async def _wait_for_recovery(scene: Scene, slack_s: float) -> None:
 
 
 async def _finish(scene: Scene, timeout_s: float) -> list[str]:
-    """Stop the calls, and wait for their results, and for any second copy that is still queued."""
+    """Wait for the last calls and their results, and for any callback or second copy that is still queued."""
 
     def has_all_results(history: History) -> bool:
         is_closed = len(history.find("closed")) == len(scene.webs)
         return is_closed and all(history.find("result", each) for each in history.confirmed())
 
-    (scene.directory / "closed").touch()
     await scene.wait(has_all_results, timeout_s)
     ends_s = time.monotonic() + timeout_s
     while count := await scene.count_unfinished():

@@ -8,7 +8,7 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
@@ -16,9 +16,9 @@ import sybline
 from sybline.addresses import format_amqp_url
 from sybline.v1 import queues_pb2, queues_pb2_grpc
 from tests.faults.chaos.alarms import add_settings_file
-from tests.faults.job_faults.checker import DEADLINE_S, HURRIED, History, Note
+from tests.faults.job_faults.checker import BLOCKED, DEADLINE_S, HURRIED, History, Note
 from tests.faults.job_faults.plan import Plan
-from tests.faults.job_faults.proxy import Breaker, BreakingProxy
+from tests.faults.job_faults.proxy import Breaker, BreakingProxy, RestartingProxy
 from tests.frameworks.comparison import environments
 from tests.support import releases
 from tests.support.client import logged_in
@@ -29,7 +29,6 @@ from tests.support.redis_server import RedisServer
 from tests.support.waiting import HANG_S
 
 QUEUES = ("default", "reports")
-WORKERS = ("worker1", "worker2")
 _SLOTS = "5"  # For a worker's two long jobs, for copies of the other worker's, and for short jobs.
 _POLL_S = 0.5
 
@@ -43,10 +42,12 @@ class Scene:
         self.breaker = Breaker(random.Random(plan.seed))
         self.unready_since_s: dict[int, float] = {}  # The proxy sends these members no new connections.
         self.webs = ["web1", "web2", "web3", HURRIED]
+        self.pools = {f"worker{number}": pool for number, pool in enumerate(plan.pools, 1)}
+        self.pools |= {BLOCKED: "solo"} if "solo" in plan.pools else {}
         self._release = releases.installed(release) if release else None
         self._processes = Processes()
         self._proxies: list[BreakingProxy] = []
-        self.environment: dict[str, str] = {}  # Of a program that runs beside the application.
+        self._environment: dict[str, str] = {}  # Of a program that runs beside the application.
         self._notes: list[Note] = []
         self._url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{','.join(self.cluster.addresses)}"
 
@@ -63,23 +64,34 @@ class Scene:
         urls = [format_amqp_url(each, ADMIN, ADMIN_PASSWORD, has_tls=False) for each in await self._listen(stack)]
         path = [Path(__file__).with_name("programs"), ROOT / "broker/src"]
         path += [environments.layer(self.plan.layer)] if self.plan.layer else []
-        scene = {"seed": self.plan.seed, "backend": self.plan.backend, "postgres": postgres.port, "redis": redis.port}
+        scene = {
+            "seed": self.plan.seed,
+            "backend": self.plan.backend,
+            "workers": len(self.pools),
+            "postgres": postgres.port,
+            "redis": redis.port,
+        }
         shared = {"PYTHONPATH": os.pathsep.join(map(str, path)), "SCENE": json.dumps(scene)}
-        self.environment = shared | {"PROCESS": "admin", "BROKER_URLS": urls[0]}
+        self._environment = shared | {"PROCESS": "admin", "BROKER_URLS": urls[0]}
+        server = "redis" if self.plan.backend == "redis" else "postgres"
+        self._backend = f"127.0.0.1:{scene[server]}"
+        self._backend_proxy = await stack.enter_async_context(RestartingProxy([self._backend]))
+        of_workers = scene | {server: int(self._backend_proxy.address.rpartition(":")[2])}
         if self.plan.backend != "redis":
-            await self._call("migrate")
+            await self.call("migrate")
         stack.callback(self._processes.stop)
         for number, (name, arguments) in enumerate(self._list_programs().items()):
             first = number % len(urls)
             own = {"PROCESS": name, "BROKER_URLS": ";".join(urls[first:] + urls[:first])}
             own |= {"DEADLINE_S": str(DEADLINE_S)} if name == HURRIED else {}
+            own |= {"SCENE": json.dumps(of_workers), "POOL": self.pools[name]} if name in self.pools else {}
             self._processes.start([environments.python(), *arguments], self.directory / f"{name}.log", shared | own)
 
-    async def _call(self, function: str) -> str:
+    async def call(self, function: str) -> str:
         """Call a function of the Celery application in a process of its own, and return what it prints."""
         command = [environments.python(), "-c", f"import celery_site; celery_site.{function}()"]
         return await asyncio.to_thread(
-            subprocess.check_output, command, env=self.environment, text=True, timeout=HANG_S
+            subprocess.check_output, command, env=self._environment, text=True, timeout=HANG_S
         )
 
     async def _start_members(self) -> None:
@@ -97,7 +109,7 @@ class Scene:
         members = [f"127.0.0.1:{each.amqp_port}" for each in self.cluster.members.values()]
         if self.plan.has_one_address:
             self._proxies = [BreakingProxy(self.breaker, members, is_ready=self._is_ready)]
-        elif {"broken-connections", "silent-path"} & set(self.plan.faults):
+        elif {"broken-connections", "silent-path", "proxy-restart"} & set(self.plan.faults):
             self._proxies = [BreakingProxy(self.breaker, [each]) for each in members]
         else:
             return members
@@ -111,6 +123,17 @@ class Scene:
                 stack.enter_context(proxy.silenced(f"127.0.0.1:{self.cluster[member].amqp_port}"))
             yield
 
+    @contextmanager
+    def restarting_proxies(self) -> Iterator[None]:
+        with ExitStack() as stack:
+            for proxy in self._proxies:
+                stack.enter_context(proxy.restarting())
+            yield
+
+    def hanging_backend(self) -> AbstractContextManager[None]:
+        """Pass nothing between the workers and the result backend. The web processes still reach it."""
+        return self._backend_proxy.silenced(self._backend)
+
     def _is_ready(self, index: int) -> bool:
         return time.monotonic() < self.unready_since_s.get(index + 1, float("inf"))
 
@@ -118,13 +141,27 @@ class Scene:
         module = f"{self.plan.framework}_site"
         webs = {name: ["-c", f"import {module}; {module}.web()"] for name in self.webs}
         if self.plan.framework == "dramatiq":
-            return {name: ["-m", "dramatiq", module, "-p", "1", "-t", _SLOTS] for name in WORKERS} | webs
+            commands = {"threads": "dramatiq", "gevent": "dramatiq-gevent"}
+            return {
+                name: [str(environments.python().with_name(commands[pool])), module, "-p", "1", "-t", _SLOTS]
+                for name, pool in self.pools.items()
+            } | webs
         celery = ["-m", "celery", "-A", module]
         # Remote control, gossip and mingle stay on, so a worker has several connections and exclusive queues.
-        options = ["-c", _SLOTS, "-Q", ",".join(QUEUES), "-l", "info"]
+        options = ["-Q", ",".join(QUEUES), "-l", "info"]
         workers = {
-            name: [*celery, "worker", "-n", f"{name}@site", "-P", pool, *options]
-            for name, pool in zip(WORKERS, ("prefork", "threads"), strict=True)
+            name: [
+                *celery,
+                "worker",
+                "-n",
+                f"{name}@site",
+                "-P",
+                pool,
+                "-c",
+                "1" if pool == "solo" else _SLOTS,
+                *options,
+            ]
+            for name, pool in self.pools.items()
         }
         return workers | {name: [*celery, "beat", "-l", "info"] for name in ("beat1", "beat2")} | webs
 
@@ -145,9 +182,11 @@ class Scene:
 
     async def check_workers(self) -> list[str]:
         """Return a violation for each worker that remote control does not reach. Raise as `wait` does."""
-        replies = (await self._call("ping")).split() if self.plan.framework == "celery" else None
+        replies = (await self.call("ping")).split() if self.plan.framework == "celery" else None
         self._processes.check()
-        return [f"{each} ignores a ping" for each in WORKERS if replies is not None and f"{each}@site" not in replies]
+        return [
+            f"{each} ignores a ping" for each in self.pools if replies is not None and f"{each}@site" not in replies
+        ]
 
     async def list_delivering_members(self) -> list[int]:
         """Return the members that have delivered an unacked task."""

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.faults.job_faults.checker import HURRIED, History, Note, Period, check
-from tests.faults.job_faults.plan import LONG, SHORT, plan_of
+from tests.faults.job_faults.plan import LONG, POOLS, SHORT, plan_of
 from tests.support.repository import ROOT
 
 JOB, BODY = "single-web1-1", "joined-web1-0"
@@ -56,6 +56,33 @@ def test_wrong_history_is_named(key: str, changes: dict[str, object], expected: 
     assert expected in violations(key, changes)
 
 
+LINKED = "linked-web1-0"
+
+
+@pytest.mark.parametrize(
+    ("callback", "last_state", "is_dead", "expected"),
+    [
+        ("success", "SUCCESS", False, []),
+        ("none", "SUCCESS", False, ["has lost its success callback"]),
+        ("error", "SUCCESS", False, ["has lost its success callback", "has run its error callback"]),
+        ("success", "PENDING", False, ["has the untrue result PENDING 7"]),
+        ("success", "FAILURE", True, ["has succeeded, but is a dead letter", "has the untrue result FAILURE 7"]),
+    ],
+)
+def test_succeeded_job_stays_so_and_runs_its_callback(callback, last_state, is_dead, expected: list[str]) -> None:
+    notes = [
+        Note("return", LINKED, "web1", 1, [LINKED]),
+        Note("start", LINKED, "worker1", 11, []),
+        Note("end", LINKED, "worker1", 12, 7),
+        *run_notes("worker1", 13, 14, f"{LINKED}/{callback}", is_first=True),
+        *(Note("result", LINKED, "web1", 20, (state, 7)) for state in ("SUCCESS", last_state)),
+    ]
+    found = check(
+        History(notes, 100), [Period("lost-majority", True, 10, 30)], {LINKED} if is_dead else set(), math.inf
+    )
+    assert [each.removeprefix(f"{LINKED} ") for each in found] == expected
+
+
 def run_notes(process: str, began_s: float, ended_s: float, name: str = JOB, *, is_first: bool = False) -> list[Note]:
     return [Note("start", name, process, began_s, [], not is_first), Note("end", name, process, ended_s)]
 
@@ -70,8 +97,8 @@ def repeats(
 
 
 @pytest.mark.parametrize("fault", LONG + SHORT)
-def test_job_repeats_only_after_a_reset_or_a_lost_majority(fault: str) -> None:
-    may_repeat = fault in ("broken-connections", "lost-majority")
+def test_job_repeats_only_after_a_lost_majority(fault: str) -> None:
+    may_repeat = fault == "lost-majority"
     assert repeats(fault) == ""
     for again in (run_notes("worker2", 25, 26), run_notes("worker1", 41, 42)):
         assert ("started 2 times" in repeats(fault, *again)) != may_repeat
@@ -86,13 +113,15 @@ def test_no_fault_excuses_a_second_copy_in_one_worker(fault: str) -> None:
 @pytest.mark.parametrize(
     ("first_s", "again_s", "is_excused"), [(1, 3, False), (8, 12, True), (33, 36, True), (35, 37, False)]
 )
-def test_reset_excuses_only_the_jobs_that_it_can_have_met(first_s: float, again_s: float, is_excused: bool) -> None:
-    found = repeats("broken-connections", *run_notes("worker2", again_s, again_s + 1), first=(first_s, first_s + 1))
+def test_lost_majority_excuses_only_the_jobs_that_it_can_have_met(
+    first_s: float, again_s: float, is_excused: bool
+) -> None:
+    found = repeats("lost-majority", *run_notes("worker2", again_s, again_s + 1), first=(first_s, first_s + 1))
     assert (found == "") == is_excused
 
 
-def test_reset_excuses_no_earlier_repeat_of_a_job_that_is_still_running() -> None:
-    assert "started 2 times" in repeats("broken-connections", *run_notes("worker2", 5, 40), first=(1, 40))
+def test_lost_majority_excuses_no_earlier_repeat_of_a_job_that_is_still_running() -> None:
+    assert "started 2 times" in repeats("lost-majority", *run_notes("worker2", 5, 40), first=(1, 40))
 
 
 def test_job_may_requeue_itself_or_fail() -> None:
@@ -107,13 +136,18 @@ def test_link_of_a_chain_starts_once_for_each_run_of_the_link_before_it() -> Non
     name, link = "chained-web1-0", "chained-web1-0/0"
     starts = [Note("start", name, "worker2", at_s, [link]) for at_s in (41, 42, 43)]
     again = run_notes("worker2", 25, 26, link)
-    assert repeats("broken-connections", *again, *starts[:2], name=link) == ""
-    assert "started 3 times" in repeats("broken-connections", *again, *starts, name=link)
+    assert repeats("lost-majority", *again, *starts[:2], name=link) == ""
+    assert "started 3 times" in repeats("lost-majority", *again, *starts, name=link)
 
 
 def test_twenty_seeds_give_each_application_each_fault() -> None:
     met = {(plan.framework, plan.backend, fault) for plan in map(plan_of, range(1, 21)) for fault in plan.faults}
     assert len(met) == 4 * len(LONG + SHORT)
+
+
+def test_twenty_seeds_give_each_result_backend_each_pool() -> None:
+    met = {(plan.framework, plan.backend, pool) for plan in map(plan_of, range(1, 21)) for pool in plan.pools}
+    assert len(met) == 3 * len(POOLS["celery"]) + len(POOLS["dramatiq"])
 
 
 def test_manual_names_a_test_for_each_guarantee() -> None:

@@ -1,10 +1,12 @@
 """The application on Celery. A task returns its name and the time, so that the results of two runs differ."""
 
+import os
 import time
 
 from celery import Celery, chain, chord, group, signals, states
 from celery.exceptions import Reject
-from site_base import COUNTDOWN_S, DEADLINE_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
+from django.db import connections
+from site_base import COUNTDOWN_S, DEADLINE_S, OUTAGE_LIMIT_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
 
 import sybline.celery
 
@@ -17,10 +19,22 @@ app = Celery("site", broker=";".join(URLS), backend=BACKENDS[SCENE["backend"]])
 sybline.celery.setup(app)
 app.conf.update(
     task_default_queue="default",
-    imports=["outage_site"],
     beat_schedule={"tick": {"task": "celery_site.tick", "schedule": 2}},
     broker_transport_options={"send_timeout": DEADLINE_S} if DEADLINE_S else {},
 )
+
+
+@signals.worker_process_init.connect
+def forget_inherited_connection(**_):
+    """Celery does this only with DJANGO_SETTINGS_MODULE. A replaced child would read the responses for its parent."""
+    connections["default"].connection = None  # Closing it would end the parent's session.
+
+
+@signals.task_postrun.connect
+def close_connection_of_greenlet(**_):
+    """Celery does this too. Each task of a green pool has its own."""
+    if os.environ["POOL"] in ("gevent", "eventlet"):
+        connections.close_all()
 
 
 def run(name, inputs=(), duration_s=0):
@@ -39,8 +53,13 @@ def work(*inputs, name):
 
 
 @app.task(queue="reports")
-def part(name):
-    return run(name, duration_s=PART_S)
+def part(name, duration_s=PART_S):
+    return run(name, duration_s=duration_s)
+
+
+@app.task(ignore_result=True)
+def callback(name):
+    run(name)
 
 
 @app.task
@@ -92,13 +111,31 @@ def chained(name):
     return {f"{name}/0": last.parent.id, name: last.id}
 
 
-def joined(name):
-    last = chord([part.s(each).set(task_id=each) for each in parts_of(name)], body.s(name)).delay()
+def joined(name, delay_s=None):
+    last = chord([part.s(each).set(task_id=each, countdown=delay_s) for each in parts_of(name)], body.s(name)).delay()
     return {each: each for each in parts_of(name)} | {name: last.id}
 
 
-def failing(name):
-    return {name: fail.delay(name, requeue=False).id}
+def send_with_callbacks(signature, name, **options):
+    links = {"link": callback.si(f"{name}/success"), "link_error": callback.si(f"{name}/error")}
+    return {name: signature.apply_async(**links, **options).id}
+
+
+def linked(name, delay_s=None):
+    return send_with_callbacks(work.s(name=name), name, countdown=delay_s, time_limit=delay_s and OUTAGE_LIMIT_S)
+
+
+def failing(name, delay_s=None):
+    return send_with_callbacks(fail.s(name, requeue=False), name, countdown=delay_s)
+
+
+def expiring(name, delay_s):
+    return {name: work.apply_async(kwargs={"name": name}, countdown=delay_s, expires=1).id}
+
+
+def overdue(name, delay_s):
+    """It succeeds on a pool without time limits."""
+    return {name: part.apply_async((name, 2), countdown=delay_s, time_limit=0.5).id}
 
 
 def requeued(name):
@@ -120,9 +157,18 @@ def migrate():
 
 
 def ping():
-    print(*(name for reply in app.control.ping(limit=2, timeout=20) for name in reply))
+    print(*(name for reply in app.control.ping(limit=SCENE["workers"], timeout=20) for name in reply))
+
+
+def drop_connections():
+    with connections["default"].cursor() as cursor:
+        others = "backend_type = 'client backend' AND pid <> pg_backend_pid() AND application_name LIKE 'worker%'"
+        for _ in range(4):
+            cursor.execute(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {others}")
+            time.sleep(1)
 
 
 def web():
     read_result("none")  # Loading the backend takes seconds while all processes start, and no deadline covers it.
-    serve([single, countdown, batch, unique, chained, joined, joined, failing, requeued], read_result)
+    views = [single, countdown, batch, unique, chained, joined, joined, linked, failing, requeued]
+    serve(views, [linked, failing, expiring, overdue, joined], read_result)

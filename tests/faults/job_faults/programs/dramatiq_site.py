@@ -6,7 +6,7 @@ import dramatiq
 from dramatiq.middleware import CurrentMessage
 from dramatiq.results import ResultFailure, ResultMissing, Results
 from dramatiq.results.backends import RedisBackend
-from site_base import COUNTDOWN_S, DEADLINE_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
+from site_base import COUNTDOWN_S, DEADLINE_S, OUTAGE_LIMIT_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
 
 from sybline.dramatiq import SyblineBroker
 
@@ -46,6 +46,16 @@ def fail(name):
     raise LookupError(name)
 
 
+@dramatiq.actor(store_results=False)
+def on_success(message, _result):
+    run(f"{message['kwargs']['name']}/success")
+
+
+@dramatiq.actor(store_results=False)
+def on_failure(message, _error):
+    run(f"{message['kwargs']['name']}/error")
+
+
 def single(name):
     return {name: work.send(name=name)}
 
@@ -72,8 +82,19 @@ def chained(name):
     return messages
 
 
-def failing(name):
-    return {name: fail.send(name)}
+def send_with_callbacks(actor, name, delay_s, **options):
+    callbacks = {"on_success": on_success, "on_failure": on_failure}
+    return {
+        name: actor.send_with_options(kwargs={"name": name}, delay=delay_s and delay_s * 1000, **callbacks, **options)
+    }
+
+
+def linked(name, delay_s=None):
+    return send_with_callbacks(work, name, delay_s, time_limit=delay_s and OUTAGE_LIMIT_S * 1000)
+
+
+def failing(name, delay_s=None):
+    return send_with_callbacks(fail, name, delay_s)
 
 
 def read_result(message):
@@ -86,4 +107,4 @@ def read_result(message):
 
 
 def web():
-    serve([single, countdown, batch, unique, chained, failing], read_result)
+    serve([single, countdown, batch, unique, chained, linked, failing], [linked, failing], read_result)

@@ -12,6 +12,7 @@ import traceback
 from pathlib import Path
 
 import django
+import redis
 from django.conf import settings
 
 SCENE = json.loads(os.environ["SCENE"])
@@ -20,6 +21,8 @@ os.environ["PGAPPNAME"] = PROCESS
 URLS = os.environ["BROKER_URLS"].split(";")
 DEADLINE_S = float(os.environ.get("DEADLINE_S", "0")) or None
 PARTS, PART_S, COUNTDOWN_S = 4, 0.3, 3
+OUTAGE_DELAYS_S = range(2, 10)  # Each second of the backend's outage, one task of each kind is due.
+OUTAGE_LIMIT_S = 5  # A time limit that passes while a task waits for the backend.
 
 database = {"HOST": "127.0.0.1", "PORT": SCENE["postgres"], "NAME": "postgres", "USER": "postgres"}
 settings.configure(
@@ -54,32 +57,42 @@ def parts_of(name):
     return [f"{name}/{number}" for number in range(PARTS)]
 
 
-def serve(views, read_result):
+def serve(views, outage_views, read_result):
     """Call views until the file `closed` exists, and note the first final state of each result.
 
-    A view sends tasks, and returns a handle for each result by the task's name.
+    A view sends tasks, and returns a handle for each result by the task's name. Those of the outage take a delay, and
+    wait for the file `outage`. The file `reread` has all results noted again.
     """
     from django.db import transaction
 
-    rng, pending = random.Random(f"{SCENE['seed']} {PROCESS}"), {}
-    watcher = threading.Thread(target=_watch, args=(pending, read_result), daemon=True)
+    rng, sent, numbers = random.Random(f"{SCENE['seed']} {PROCESS}"), {}, itertools.count()
+
+    def call(view, *values):
+        sent.update(_call(view, f"{view.__name__}-{PROCESS}-{next(numbers)}", *values))
+
+    watcher = threading.Thread(target=_watch, args=(sent, read_result), daemon=True)
     watcher.start()
-    for number, view in enumerate(itertools.cycle(rng.sample(views, len(views)))):
+    for view in itertools.cycle(rng.sample(views, len(views))):
         if Path("closed").exists():
             break
-        name = f"{view.__name__}-{PROCESS}-{number}"
         with transaction.atomic():
-            transaction.on_commit(lambda view=view, name=name: pending.update(_call(view, name)))
+            transaction.on_commit(lambda view=view: call(view))
         time.sleep(rng.uniform(0.5, 2))
     note("closed")
+    if PROCESS == "web1":
+        while not Path("outage").exists():
+            time.sleep(0.2)
+        for delay_s, view in itertools.product(OUTAGE_DELAYS_S, outage_views):
+            call(view, delay_s)
+        note("sent")
     watcher.join()
     sys.exit("reading a result has failed")
 
 
-def _call(view, name):
+def _call(view, name, *values):
     note("call", name)
     try:
-        results = view(name)
+        results = view(name, *values)
     except Exception as error:  # Any error is an observation.
         traceback.print_exc()
         note("raise", name, value=f"{type(error).__name__}: {error}")
@@ -88,10 +101,17 @@ def _call(view, name):
     return results
 
 
-def _watch(pending, read_result):
-    while True:
-        for name, handle in list(pending.items()):
-            if (result := read_result(handle)) is not None:
-                note("result", name, value=result)
-                del pending[name]
+def _watch(sent, read_result):
+    known = set()
+    while not Path("reread").exists():
+        pending = {name: handle for name, handle in list(sent.items()) if name not in known}
+        with contextlib.suppress(*([redis.RedisError] if Path("outage").exists() else [])):
+            for name, handle in pending.items():
+                if (result := read_result(handle)) is not None:
+                    note("result", name, value=result)
+                    known.add(name)
         time.sleep(1 + len(pending) / 50)
+    for name in known:
+        note("result", name, value=read_result(sent[name]) or ("PENDING", None))
+    note("reread")
+    threading.Event().wait()
