@@ -2710,8 +2710,8 @@ spec:
                 maxLength: 24
                 pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
               maxAttempts:
-                description: Failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue;
-                  0 means no limit. Defaults to the cluster setting queues.deliveries.
+                description: Failed attempts until a message is dead-lettered; 0 means no limit. Defaults to the cluster setting
+                  queues.deliveries.
                 type: integer
                 format: int64
                 minimum: 0
