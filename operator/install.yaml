@@ -2783,8 +2783,8 @@ spec:
                 maxLength: 24
                 pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
               maxAttempts:
-                description: Failed attempts until a message is dead-lettered, or deleted if there is no dead-letter queue;
-                  0 means no limit. Defaults to the cluster setting queues.deliveries.
+                description: Failed attempts until a message is dead-lettered; 0 means no limit. Defaults to the cluster setting
+                  queues.deliveries.
                 type: integer
                 format: int64
                 minimum: 0
@@ -4453,6 +4453,28 @@ rules:
     verbs: [list]
 
 ---
+# Source: sybline-operator/templates/crd-reader.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: sybline-operator-crds-sybline-system
+  labels:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/managed-by: kubectl
+rules:
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames:
+      - syblinequeues.sybline.io
+      - syblineusers.sybline.io
+      - syblinevhosts.sybline.io
+      - syblineexchanges.sybline.io
+      - syblinebindings.sybline.io
+      - syblinepolicies.sybline.io
+    verbs: [get]
+---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -4524,6 +4546,9 @@ rules:
   - apiGroups: [""]
     resources: [limitranges]
     verbs: [list]
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
@@ -4539,6 +4564,21 @@ rules:
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]
+---
+# Source: sybline-operator/templates/crd-reader.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: sybline-operator-crds-sybline-system
+  labels:
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/instance: sybline-operator
+    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/managed-by: kubectl
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator-crds-sybline-system}
+subjects:
+  - {kind: ServiceAccount, name: sybline-operator, namespace: "sybline-system"}
+
 ---
 # Source: sybline-operator/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -321,7 +321,7 @@ spec:
     - alert: SyblineBackupFails
       annotations:
         runbook_url: https://git.example/sybline/docs/operations/backup.md#monitoring
-        summary: 'The last backup of {{ $labels.namespace }}/{{ $labels.cluster }} failed: see its condition BackedUp'
+        summary: 'Backups of {{ $labels.namespace }}/{{ $labels.cluster }} fail or have stopped: see its condition BackedUp'
       expr: sybline_operator_backup_failing == 1
       for: 15m
       labels:
@@ -598,14 +598,17 @@ spec:
         > 0
       labels:
         severity: warning
-    - alert: SyblineDeadLettersAlmostFull
+    - alert: SyblineDeadLettersPileUp
       annotations:
-        runbook_url: https://git.example/sybline/docs/jobs.md#job-defaults
-        summary: The dead-letter queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in
-          {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of a limit or above, and deletes its oldest
-          messages when it is full
-      expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow="drop_oldest", queue=~".+-dlq"})
-        >= 0.8
+        runbook_url: https://git.example/sybline/docs/jobs.md#failed-jobs
+        summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} keeps more than 100,000 failed jobs, or they take
+          a tenth as much as its free disk space: retry or delete them'
+      expr: "sum by (namespace, sybline_io_cluster) (\n  max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_bytes{queue=~\"\
+        .+(-dlq|[.]XQ)\"})\n  + 1024 * max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state=\"\
+        ready\"})\n) > 0.1 * min by (namespace, sybline_io_cluster) (sybline_disk_free_bytes) or sum by (namespace, sybline_io_cluster)\
+        \ (\n  max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state=\"ready\", queue=~\".+(-dlq|[.]XQ)\"\
+        })\n) > 100000"
+      for: 5m
       labels:
         severity: warning
     - alert: SyblineDeadLettersWait
@@ -915,6 +918,12 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - ''
+  resources:
+  - namespaces
+  verbs:
+  - get
+- apiGroups:
   - policy
   resources:
   - poddisruptionbudgets
@@ -1146,6 +1155,12 @@ rules:
   - limitranges
   verbs:
   - list
+- apiGroups:
+  - ''
+  resources:
+  - namespaces
+  verbs:
+  - get
 - apiGroups:
   - policy
   resources:
