@@ -272,7 +272,8 @@ class _Reconcile:
         facts += [ready, stalled_condition(facts, certain=self._certain)]
         if outcome.plan.step is None and self._may_act:
             status["phase"] = with_unready_reason(status["phase"], ready, is_done=outcome.plan.is_done)
-        remarks = list_remarks(outcome.seen, outcome.plan, backups.warning)
+        oidc = self._wanted.spec.oidc
+        remarks = list_remarks(outcome.seen, outcome.plan, backups.warning, oidc.scope_warning if oidc else "")
         status["phase"] = with_problems(status["phase"], facts, remarks)
 
     def _advance_final_backup(self, seen: ObservedCluster) -> None:

@@ -257,7 +257,7 @@ def with_unready_reason(phase: str, ready: Condition, *, is_done: bool = True) -
     return _truncate(f"{ready.message}; {phase[:1].lower()}{phase[1:]}") if _root_cause_sort_key(ready) == 0 else phase
 
 
-def list_remarks(seen: ObservedCluster, plan: Plan, backup_warning: str) -> list[str]:
+def list_remarks(seen: ObservedCluster, plan: Plan, backup_warning: str, scope_warning: str = "") -> list[str]:
     """Return the warnings that have no condition. Each may end by itself, or is what the spec asks for."""
     remarks = {}
     if (membership := seen.membership) is not None:
@@ -265,6 +265,7 @@ def list_remarks(seen: ObservedCluster, plan: Plan, backup_warning: str) -> list
         remarks["the upgrade is held back"] = membership.state_version_held_back_because if is_rolled_out else ""
         remarks["clocks differ"] = membership.clock_warning
     remarks["the last backup warns"] = backup_warning
+    remarks["scopes grant nothing"] = scope_warning
     return [f"{subject}: {text}" for subject, text in remarks.items() if text]
 
 

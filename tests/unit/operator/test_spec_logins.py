@@ -43,6 +43,23 @@ def test_console_gets_the_oidc_provider_and_client_secret() -> None:
     assert pod["volumes"][-1]["secret"]["items"] == [{"key": "client-secret", "path": "value"}]
 
 
+@pytest.mark.parametrize(
+    ("fields", "is_trusted", "warns"),
+    [
+        ({}, False, False),
+        ({"scopePermissions": True}, False, True),  # The API server has stored this default of 0.11.0.
+        ({"scopePrefix": "mq.", "scopesClaim": "scp"}, False, True),
+        ({"scopePermissions": True, "scopePrefix": "mq."}, True, False),
+    ],
+)
+def test_scopes_grant_nothing_until_a_person_has_turned_them_on(fields, is_trusted, warns) -> None:
+    desired = wanted(oidc=OIDC | fields)
+    given = {each["name"]: each["value"] for each in objects(desired)[0]["spec"]["containers"][0]["env"][3:]}
+    assert given["SYBLINE_OIDC__SCOPE_PERMISSIONS"] == str(is_trusted).lower(), "members of 0.11.0 have another default"
+    assert load_settings(None, given, {"development": "true"}).settings.oidc.scope_permissions is is_trusted
+    assert bool(desired.spec.oidc.scope_warning) is warns
+
+
 def test_oidc_settings_with_two_issuers_and_a_client_ca_are_passed_to_the_pods() -> None:
     oidc = {"issuer": "http://adfs.example/trust", "audience": "mq", "jwksUrl": "https://adfs.example/keys"}
     oidc |= {"extraAudiences": ["a", "b"], "audienceClaim": "cid", "subjectClaims": ["upn"], "scopePermissions": False}

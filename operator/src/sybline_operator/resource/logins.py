@@ -55,15 +55,27 @@ class Oidc(SchemaModel):
     jwks_secret_ref: JwksRef | None = field("Secret with the provider's public keys, in place of discovery.", None)
     ca_secret_ref: CaRef | None = field("Secret with the CAs of the provider. Defaults to those of the image.", None)
     scope_permissions: bool = field(
-        "Whether scopes give permissions. Otherwise only groups and bound users do. Defaults to false.",
+        "Whether scopes give permissions, which also needs scopePrefix. By default, only groups and bound users do.",
         False,
         stored_default=None,
     )
-    scope_prefix: ClaimText = field("Prefix of the scopes, or none. Defaults to the audience and a dot.", "")
+    scope_prefix: ClaimText = field("Prefix of the scopes, such as the audience and a dot, or none.", "")
     scopes_claim: ClaimText = field("A claim with further scopes, besides scope.", "")
     username_claim: ClaimText = field("Claim that names a client in listings. Defaults to sub.", "")
     roles_claim: ClaimText = field("Claim with the groups. Defaults to groups.", "")
     roles: list[GroupRole] = field("The roles that groups stand for.", [], max_items=100)
+
+    @property
+    def trusts_scopes(self) -> bool:
+        """The field alone is no consent, because the CRD of 0.11.0 stored `true` wherever it was omitted."""
+        return self.scope_permissions and bool(self.scope_prefix)
+
+    @property
+    def scope_warning(self) -> str:
+        """Return what to do if the fields for scopes are set only in part, or ""."""
+        if self.trusts_scopes or not (self.scope_permissions or self.scope_prefix or self.scopes_claim):
+            return ""
+        return "to trust them, set spec.oidc.scopePermissions and scopePrefix; otherwise remove the fields for scopes"
 
 
 class ServiceAccounts(SchemaModel):
@@ -113,8 +125,10 @@ def login_settings(oidc: Oidc | None, accounts: ServiceAccounts) -> dict[str, st
             "roles": ",".join(each.text for each in oidc.roles),
             "extra_audiences": ",".join(oidc.extra_audiences),
             "subject_claims": ",".join(oidc.subject_claims),
-            "scope_permissions": str(oidc.scope_permissions).lower(),  # The default of 0.11.0's members is true.
+            "scope_permissions": str(oidc.trusts_scopes).lower(),  # The default of 0.11.0's members is true.
         }
+        if not oidc.trusts_scopes:  # A member would not start with them.
+            texts |= {"scope_prefix": "", "scopes_claim": ""}
         settings |= {f"oidc.{key}": text for key, text in texts.items() if isinstance(text, str) and text}
     if accounts.enabled:
         settings["service_accounts.audience"] = accounts.audience
