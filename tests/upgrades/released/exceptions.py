@@ -52,6 +52,7 @@ TESTS: dict[str, str] = {
     "*::*[*sybline": TRANSPORT,
     "behaviour/features/test_changed_jobs.py::test_lost_response_is_not_taken": PRIVATE,
     "behaviour/features/test_job_defaults.py::test_error_text_is_rejected_before": BELOW_FLOOR,
+    "behaviour/features/test_job_defaults.py::test_full_dead_letter_queue": "It expects failed jobs to be dropped.",
     "behaviour/features/test_job_defaults.py::test_worker_frees_only_the_key": BELOW_FLOOR,
     "behaviour/features/test_job_limits.py::test_dramatiq_does_not_consume_a_queue_whose_limits": BELOW_FLOOR,
     "behaviour/features/test_job_limits.py::test_older_cluster": BELOW_FLOOR,

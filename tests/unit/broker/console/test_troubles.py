@@ -88,6 +88,5 @@ def test_console_and_alerts_use_the_same_thresholds() -> None:
 
 def test_alerts_exclude_full_queues_whose_overflow_policy_skips_or_drops_messages() -> None:
     text = ALERTS.read_text()
-    dead_letters = '{overflow="drop_oldest", queue=~".+-dlq"}'
-    assert set(re.findall(r"sybline_queue_fill_ratio(\{.*?\}|)", text)) == {'{overflow=""}', dead_letters}
+    assert set(re.findall(r"sybline_queue_fill_ratio(\{.*?\}|)", text)) == {'{overflow=""}'}
     assert set(re.findall(r"sybline_publish_refused_total(\{.*?\}|)", text)) == {'{reason!="skipped"}'}

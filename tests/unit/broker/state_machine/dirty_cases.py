@@ -50,6 +50,15 @@ def job_defaults_are_turned_on_and_off(log):
 
 
 @case
+def failed_job_outlives_its_restricted_queue(log):
+    log.queue("q")
+    log.queue("q.XQ")
+    log.publish("q.XQ")
+    log.do(c.SetQueueAccess(log.root, "q", (), ("root",)))
+    log.do(c.DeleteQueue(log.root, "q"))
+
+
+@case
 def job_limits_are_set_and_removed(log):
     log.queue("q")
     for own in ((("rate_limit", 5),), ()):

@@ -26,7 +26,6 @@ def give_up(state: State, queue: Queue, span: MessageRange, reason: str, consume
         dead_letters.dead_letter_or_drop(state, queue, span, reason)
         return
     if queue.dead_letters is None and _ensure_dead_letter_queue(state, queue, consumer):
-        queue.mark_dirty()
         job_defaults.link_dead_letter_queue(state, queue, is_used=True)
         dead_letters.schedule_parked_retry(state, queue)
     span.last_failed_ms = state.now_ms
