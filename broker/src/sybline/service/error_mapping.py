@@ -119,10 +119,9 @@ def user_exists_error() -> CallError:
     return call_error("ALREADY_EXISTS", "username already taken", reason=Reason.USER_EXISTS.name)
 
 
-def _publish_frame_missing_error(rejected: Rejected) -> CallError:
-    """Return the error that ends a publish stream when an earlier frame is missing or the producer has expired."""
-    newest = rejected.values[0]
-    if not newest:
+def frame_missing_error(*, is_lost: bool) -> CallError:
+    """Return the error that ends a publish stream when an earlier frame is missing. `is_lost` means for good."""
+    if is_lost:
         text = "unknown or expired producer: resend unconfirmed messages with a new producer id, from sequence 1"
         return call_error("ABORTED", text, reason=Reason.FRAME_MISSING.name, retry_after_s=0.0)
     text = "a frame of this producer is missing: reopen the streaming RPC and resend unconfirmed messages"
@@ -437,7 +436,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
     Reason.IDEMPOTENCY_CONFLICT: _template_mapper(
         "ALREADY_EXISTS", "idempotency key {0} was already used for different content"
     ),
-    Reason.FRAME_MISSING: _publish_frame_missing_error,
+    Reason.FRAME_MISSING: lambda refused: frame_missing_error(is_lost=not refused.values[0]),
     Reason.SKIPPED: _template_mapper("RESOURCE_EXHAUSTED", "queue {0} is full and has skipped the messages"),
     Reason.DELAY_TOO_LONG: _template_mapper(
         "INVALID_ARGUMENT", "delay_ms and deliver_at_ms must be at most {2} ms from now, not {1} ms"

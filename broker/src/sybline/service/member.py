@@ -8,6 +8,7 @@ from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
 from sybline.service.history_merging import HistoryMerger
 from sybline.service.job_figures import JobFigures
+from sybline.service.missing_frames import MissingFrames
 from sybline.service.permissions import PermissionOperations
 from sybline.service.positions import HistoryMarks
 from sybline.service.scans import Scanner
@@ -22,6 +23,7 @@ class MemberServices:
         self.api_context = api_context
         self.gate = Gate(api_context)
         self.marks = HistoryMarks(api_context)
+        self.missing_frames = MissingFrames(api_context.clock)
         self.accounts = AccountOperations(self.gate)
         self.permissions = PermissionOperations(api_context, self.gate)
         budget = api_context.in_flight.budget

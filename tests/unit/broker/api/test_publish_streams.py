@@ -10,7 +10,9 @@ import pytest
 
 from sybline import limits
 from sybline.api.messaging.publish import PublishStream
+from sybline.conventions.identities import IN_ORDER_KEY
 from sybline.replication.pressure import Resource, ResourceAlarm
+from sybline.service.missing_frames import LOST_AFTER_S
 from sybline.state_machine.commands import EnqueueFrame
 from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api
@@ -35,12 +37,33 @@ async def test_publisher_confirms_are_cumulative_and_messages_are_stored_in_orde
     assert [body for _, body in await client.fetch("q")] == [b"one", b"two", b"three"]
 
 
-async def test_frame_that_overtakes_another_call_is_resent_under_the_same_producer(api: Api, client: Client) -> None:
-    api.log.advance(1)
-    await publish_frame(client, frame(1, b"one"))
+async def begin_call_with(client: Client, sequence: int) -> grpc.StatusCode:
     async with stream(client, "Publish") as publish:
-        await publish.write(frame(3, b"three"))
-        assert (await publish.fails_with())[0] is grpc.StatusCode.UNAVAILABLE
+        await publish.write(frame(sequence, b"early"))
+        return (await publish.fails_with())[0]
+
+
+@pytest.mark.parametrize("stored", [0, 1])
+async def test_frame_that_overtakes_another_call_is_resent_under_the_same_producer(
+    api: Api, client: Client, stored: int
+) -> None:
+    if stored:
+        await publish_frame(client, frame(1, b"one"))
+    for late in (stored + 1, stored + 2):
+        assert [await begin_call_with(client, late + 1) for _ in range(2)] == [grpc.StatusCode.UNAVAILABLE] * 2
+        await publish_frame(client, frame(late, b"late"))
+        api.log.advance(LOST_AFTER_S)
+
+
+async def test_publisher_starts_over_if_its_resends_do_not_bring_the_missing_frame(api: Api, client: Client) -> None:
+    assert await begin_call_with(client, 3) is grpc.StatusCode.UNAVAILABLE
+    api.log.advance(LOST_AFTER_S)
+    assert await begin_call_with(client, 3) is grpc.StatusCode.ABORTED
+
+
+async def test_publisher_whose_calls_never_overtake_starts_over_at_once(client: Client) -> None:
+    client.metadata = (*client.metadata, (IN_ORDER_KEY, "true"))
+    assert await begin_call_with(client, 3) is grpc.StatusCode.ABORTED
 
 
 async def test_frames_without_a_producer_id_stay_in_order_when_the_first_proposal_is_delayed(

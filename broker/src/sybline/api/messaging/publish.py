@@ -30,7 +30,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, Reservation
 from sybline.delivery.multiplexer import set_outcome
 from sybline.errors import SyblineError
 from sybline.service.call import Call
-from sybline.service.error_mapping import rejection_error
+from sybline.service.error_mapping import frame_missing_error, rejection_error
 from sybline.service.member import MemberServices
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueuePart
@@ -74,6 +74,7 @@ class PublishStream:
         self._api_context = services.api_context
         self._publisher = services.gate.publisher
         self._frames_bytes_max = self._api_context.in_flight.budget.publish_stream_unconfirmed_bytes
+        self._missing_frames = services.missing_frames
         self._call = call
         self._try_write = get_nonblocking_writer(call.context)
         self._work: Awaitable[None] | None = None  # It must end before the next frame is read.
@@ -287,20 +288,14 @@ class PublishStream:
         """Return the error that ends the stream."""
         if isinstance(outcome, SyblineError):
             return outcome.with_traceback(None)
-        if outcome.reason is Reason.FRAME_MISSING and self._confirmed:
-            # This frame overtook the producer's first one, which was proposed again during a leader change. The cluster
-            # knows the producer by now, so do not report it as forgotten: the client would resend under a new id, and
-            # could create duplicates.
-            outcome = Rejected(outcome.reason, values=(self._confirmed, *outcome.values[1:]))
-        elif (
-            outcome.reason is Reason.FRAME_MISSING
-            and int(outcome.values[0]) < int(outcome.values[1])
-            and not self._api_context.machine().has_published_in_this_term(self._call.caller, self._producer)
-        ):
-            # A stream begins with the first unconfirmed frame. So its predecessor was confirmed in a history that is
-            # lost (T-17), and no resend would bring it. Within one term, it has only overtaken another call.
-            outcome = Rejected(outcome.reason, values=(0, *outcome.values[1:]))
-        return rejection_error(outcome)
+        if outcome.reason is not Reason.FRAME_MISSING:
+            return rejection_error(outcome)
+        newest, after = map(int, outcome.values)
+        # After a confirm on this call, the frame has overtaken one that was proposed again during a leader change.
+        is_first = not self._confirmed and newest < after
+        return frame_missing_error(
+            is_lost=is_first and self._missing_frames.is_lost(self._call, self._producer, newest)
+        )
 
 
 def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:

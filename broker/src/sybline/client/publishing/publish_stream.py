@@ -32,6 +32,7 @@ from sybline.client.errors import (
 from sybline.client.order import AckingStream, IsOver
 from sybline.client.publishing.frame import MESSAGE_COST, Frame
 from sybline.client.retries import backoff_s
+from sybline.conventions.identities import IN_ORDER_KEY
 from sybline.v1 import streams_pb2 as pb
 
 FRAME_MESSAGES_MAX: Final = 4_000
@@ -292,7 +293,7 @@ class PublishStream:
             _PATH,
             response_deserializer=pb.PublishResponse.FromString,
         )
-        call = self._call = open_stream(metadata=session.metadata)
+        call = self._call = open_stream(metadata=(*session.metadata, (IN_ORDER_KEY, "true")))
         try:
             await run_duplex(session, call, self._read(call, self._producer), self._write(call, self._producer))
         finally:
