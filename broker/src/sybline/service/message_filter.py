@@ -10,13 +10,13 @@ from sybline.service.job_states import POSSIBLE_STATES, read_job_state
 from sybline.service.message_content import MessageContent
 from sybline.service.searching import LooseSearch, classify_error, name_cause
 from sybline.service.validation import invalid
-from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW
+from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW, RECOVERED
 from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.queues.structures.groups import hash_group_name
 from sybline.state_machine.queues.structures.states import LEASED
 from sybline.util.error_texts import split_error
 
-REASONS: Final = (DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW)
+REASONS: Final = (DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW, RECOVERED)
 GROUP: Final = "group"
 STATE: Final = "state"
 ERROR_TYPE: Final = "error_type"

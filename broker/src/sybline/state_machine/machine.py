@@ -15,6 +15,7 @@ from sybline.state_machine.accounts import identity_login, lease_sessions, login
 from sybline.state_machine.checkpoints import checkpoint
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, ReadPage
 from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_slice
+from sybline.state_machine.gaps import replay
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta, TermStart
 from sybline.state_machine.owners import owned
@@ -83,8 +84,10 @@ _TRAFFIC = frozenset(
 )
 
 
-def _execute(state: State, meta: Meta, command: commands.AnyCommand) -> AnyReply:
+def _execute(state: State, meta: Meta, command: commands.AnyCommand, *, as_usual: bool = False) -> AnyReply:
     """Validate a command, then apply it. Also called for each command of a batch."""
+    if state.gaps.replayed_term and not as_usual:
+        return replay.execute(state, meta, command, partial(_execute, as_usual=True))
     try:
         decided = _HANDLERS[type(command)](state, meta, command)
     except MemoryError, RecursionError:
@@ -216,6 +219,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.ResetAccess: restore.decide_reset_access,
     commands.DiscardLost: lost_messages.decide_discard_lost,
     commands.RaiseVersion: cluster.decide_raise_version,
+    commands.LostEntries: replay.decide_lost_entries,
+    commands.EndReplay: replay.decide_end_replay,
     commands.SuspendExpiry: suspension.decide_suspend_expiry,
     commands.ResumeExpiry: suspension.decide_resume_expiry,
     commands.SetClock: cluster.decide_set_clock,
@@ -271,6 +276,8 @@ class StateMachine(
         state.begin_entry(meta)
         if meta.origin and (first := state.requests.reply_if_duplicate(meta)) is not None:
             return first
+        if state.gaps.replayed_term:
+            replay.restore_caller(state, batch)
         reply = yield from change_batches.apply_batch(state, meta, batch, _execute)
         state.permitted.clear()
         if state.overflowed:

@@ -20,7 +20,7 @@ from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.dedup.producers import Producers
 from sybline.state_machine.dedup.requests import ReplyCache
 from sybline.state_machine.dedup.retries import RecentOutcomes
-from sybline.state_machine.meta import Meta, TermStart
+from sybline.state_machine.meta import NO_GAPS, LogGaps, Meta, TermStart
 from sybline.state_machine.owners.ownership import Ownership
 from sybline.state_machine.queues.dead_lettering.wait_lists import WaitLists
 from sybline.state_machine.queues.losses import DeletedQueues, Losses
@@ -100,6 +100,7 @@ class State:
         "error_memory",
         "expired_units",
         "first_free_key",
+        "gaps",
         "grown_streams",
         "holders",
         "holdings",
@@ -148,6 +149,7 @@ class State:
         self.version = versions.FIRST  # The state version, which never decreases.
         self.term = 0  # The term of the last of `term_starts`.
         self.term_starts: tuple[TermStart, ...] = ()
+        self.gaps: LogGaps = NO_GAPS
         self.calendar = LogTimeConverter()
         self._settings = CommonSettings()
         self.is_expiry_suspended = False  # See `suspension.py`.

@@ -382,14 +382,18 @@ class ListLostMessagesRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ListLostMessagesResponse(_message.Message):
-    __slots__ = ("queues", "fingerprint", "damaged_files")
+    __slots__ = ("queues", "fingerprint", "damaged_files", "lost_entries", "kept")
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_FILES_FIELD_NUMBER: _ClassVar[int]
+    LOST_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
     queues: _containers.RepeatedCompositeFieldContainer[LostMessages]
     fingerprint: str
     damaged_files: int
-    def __init__(self, queues: _Optional[_Iterable[_Union[LostMessages, _Mapping]]] = ..., fingerprint: _Optional[str] = ..., damaged_files: _Optional[int] = ...) -> None: ...
+    lost_entries: int
+    kept: _containers.RepeatedCompositeFieldContainer[LostMessages]
+    def __init__(self, queues: _Optional[_Iterable[_Union[LostMessages, _Mapping]]] = ..., fingerprint: _Optional[str] = ..., damaged_files: _Optional[int] = ..., lost_entries: _Optional[int] = ..., kept: _Optional[_Iterable[_Union[LostMessages, _Mapping]]] = ...) -> None: ...
 
 class LostMessages(_message.Message):
     __slots__ = ("vhost", "queue", "messages", "ids", "counts")

@@ -71,7 +71,7 @@ def test_cost_measurement_detects_that_publish_cost_grows_with_state_size_at_sta
     assert set(grown(heavy_loads.large_message_replaces_small_ones, version=3)) == {"Enqueue"}
 
 
-def test_cpu_cost_tests_cover_every_state_machine_command_except_raise_version():
+def test_cpu_cost_tests_cover_every_state_machine_command_except_those_of_upgrades_and_recoveries():
     counted = {
         name
         for load in (
@@ -81,4 +81,5 @@ def test_cpu_cost_tests_cover_every_state_machine_command_except_raise_version()
         )
         for name in count_calls(load, 2)
     }
-    assert {kind.__name__ for kind in get_args(commands.AnyCommand)} - counted == {"RaiseVersion"}  # Once in a release.
+    rare = {"RaiseVersion", "LostEntries", "EndReplay"}  # Once in a release, or in a forced recovery.
+    assert {kind.__name__ for kind in get_args(commands.AnyCommand)} - counted == rare

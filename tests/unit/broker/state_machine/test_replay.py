@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from sybline.replication.calls import codec
-from sybline.state_machine.commands import AnyCommand
+from sybline.state_machine.commands import AnyCommand, EndReplay, LostEntries
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.replies import AnyReply, Rejected
 from tests.support.checkpoints import Checkpoint
@@ -72,7 +72,8 @@ def test_generated_logs_cover_every_command_and_both_successes_and_rejections() 
     machine, log = StateMachine(), build_log(1, LONG)
     replies = replay(machine, log)
     replayed = {type(command) for seed in SEEDS for _, command in build_log(seed, LONG)}
-    assert replayed == set(get_args(AnyCommand)), "a command is never replayed"
+    recovery = {LostEntries, EndReplay}  # `test_gaps.py` puts these into the same logs.
+    assert replayed == set(get_args(AnyCommand)) - recovery, "a command is never replayed"
     refused = sum(isinstance(reply, Rejected) for reply in replies)
     assert 0.05 < refused / len(replies) < 0.7
     assert machine.internal_errors == 0

@@ -14,6 +14,7 @@ from sybline.state_machine.commands import DiscardLost
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import Moved
+from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.ranges import Range, join_ranges
 from sybline.v1 import admin_pb2 as admin
 
@@ -37,6 +38,11 @@ class LostMessageMethods:
             queues=[shown async for shown, _ in self._find_lost_messages(call, lost)],
             fingerprint=_fingerprint(lost),
             damaged_files=lost.damaged_files,
+            lost_entries=self._machine().lost_entries,
+            kept=[
+                admin.LostMessages(vhost=vhost or self._vhost_name(DEFAULT_VHOST), queue=queue, messages=messages)
+                for vhost, queue, messages in self._machine().count_kept_messages()
+            ],
         ).SerializeToString()
 
     async def discard_lost_messages(self, call: Call, request: admin.DiscardLostMessagesRequest) -> bytes:

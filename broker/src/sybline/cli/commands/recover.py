@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sybline.cli.arguments import add_command
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
-from sybline.util.text import trim_path
+from sybline.errors import FailStop
+from sybline.util.text import format_count, trim_path
 
 if TYPE_CHECKING:  # `--help` needs none of these
     from sybline.membership.configuration import Configuration
     from sybline.replication.recovery.forced_configuration import SurvivorComparison
     from sybline.replication.recovery.inspection import Survivor
+    from sybline.storage.files import Files
 
 _EXAMPLES: Final = """\
 examples:
@@ -79,7 +81,7 @@ def run(arguments: argparse.Namespace) -> int:
     try:
         survivors = [read_survivor(files, directory) for directory in arguments.directories]
         outlook = compare_survivors(survivors)
-        print(_describe_recovery_options(outlook))
+        print(_describe_recovery_options(files, outlook))
         if chosen is not None:
             survivor = survivors[arguments.directories.index(chosen)]
             check_chosen_survivor(outlook, survivor, arguments.i_accept_data_loss)
@@ -88,7 +90,7 @@ def run(arguments: argparse.Namespace) -> int:
             print(_describe_result(survivor, make_sole_voter(files, survivor, others=others)))
     except BrokenPipeError:  # `main` handles it
         raise
-    except (CorruptData, DirectoryInUse, RecoveryRefused, OSError) as error:
+    except (CorruptData, DirectoryInUse, FailStop, RecoveryRefused, OSError) as error:
         print(f"sybline: {' '.join(str(error).split())}", file=sys.stderr)
         return 1
     return 0
@@ -117,7 +119,7 @@ def _describe_result(survivor: "Survivor", made: "Configuration") -> str:
     )
 
 
-def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
+def _describe_recovery_options(files: "Files", outlook: "SurvivorComparison") -> str:
     from sybline.replication.recovery.forced_configuration import confirmation_token
 
     best = outlook.best
@@ -131,7 +133,7 @@ def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
         lines.append("They repair damaged files by themselves. Message bodies in cold files were not checked.")
         return "\n".join(lines)
     lines += [
-        *(_describe_damage(outlook) if outlook.is_damaged else _describe_longest_log(best)),
+        *(_describe_damage(files, outlook) if outlook.is_damaged else _describe_longest_log(best)),
         "- the cluster gets a new UID: no other old member can ever join again.",
         "",
         "If no other copy can be brought back, and the directory is backed up:"
@@ -143,7 +145,7 @@ def _describe_recovery_options(outlook: "SurvivorComparison") -> str:
     return "\n".join(lines)
 
 
-def _describe_damage(outlook: "SurvivorComparison") -> list[str]:
+def _describe_damage(files: "Files", outlook: "SurvivorComparison") -> list[str]:
     joined = outlook.merged_log
     lines = [
         "",
@@ -154,13 +156,35 @@ def _describe_damage(outlook: "SurvivorComparison") -> list[str]:
         lines += [
             f"- these entries have no good copy, and are lost: {spans}. Each may have held publishes, acks or changes "
             "of queues, users and permissions.",
-            "- later entries are applied without them: stream offsets may shift, acked messages may come back, and "
-            "whatever depended on a lost entry may have another result.",
+            "- later entries are applied without them: stream offsets may shift, and acked messages may come back.",
+            *_describe_replay(files, outlook),
         ]
     return [
         *lines,
         f"- whatever was acknowledged after entry {joined.runs[-1].last:,} is lost. The data here does not show "
         "whether there is any. All entries up to there count as committed.",
+    ]
+
+
+def _describe_replay(files: "Files", outlook: "SurvivorComparison") -> list[str]:
+    from sybline.replication.recovery.damaged_logs import preview_replay
+    from sybline.state_machine.gaps.replay import LOST_VHOST_PREFIX
+    from sybline.state_machine.versions import KNOWN
+
+    machine = preview_replay(files, outlook.best, outlook.survivors)
+    kept = [
+        f"- {format_count(each.messages, 'message')} cannot be placed or safely deleted, and will be kept in the queue "
+        f"{each.queue}{f' of the virtual host {each.vhost}' if each.vhost else ''}."
+        for each in machine.count_kept_messages()
+    ]
+    return [
+        *(kept or ["- no later message has to be kept aside."]),
+        *(
+            f"- a virtual host has lost its name, and will be called {name}."
+            for name in machine.vhost_names().values()
+            if name.startswith(LOST_VHOST_PREFIX)
+        ),
+        f"- the state gets version {KNOWN}: no release that knows less can use it.",
     ]
 
 

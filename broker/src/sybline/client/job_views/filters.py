@@ -61,7 +61,7 @@ class JobFilter(HistoryFilter, total=False):
 
     job_state: Literal["waiting", "scheduled", "running", "retrying", "failed"]
     states: Sequence[str]
-    reason: Literal["delivery_limit", "discarded", "expired", "overflow"]
+    reason: Literal["delivery_limit", "discarded", "expired", "overflow", "recovered"]
     contains: str
     headers: Mapping[str, str | int]
     unique_key: str

@@ -22,7 +22,13 @@ from sybline.membership.configuration import (
 )
 from sybline.replication.calls.codec import UnknownFormat, decode_header
 from sybline.replication.calls.machine_state import verify_checkpoint_loads
-from sybline.replication.recovery.damaged_logs import MergedLog, merge_survivor_logs, write_merged_log
+from sybline.replication.recovery.damaged_logs import (
+    MergedLog,
+    count_lost_vhosts,
+    list_closing_commands,
+    merge_survivor_logs,
+    write_merged_log,
+)
 from sybline.replication.recovery.inspection import Survivor, read_survivor
 from sybline.storage.data_directory import DataDirectory
 from sybline.storage.files import Files
@@ -145,6 +151,8 @@ def make_sole_voter(
     with contextlib.closing(DataDirectory.open_to_read(files, chosen.directory)) as place:
         plan_local_repair(place).apply()
     identity, survivors = chosen.identity, [chosen, *others]
+    is_damaged, log = any(each.damage for each in survivors), merge_survivor_logs(chosen, survivors)
+    vhosts = count_lost_vhosts(files, chosen, survivors) if is_damaged else {}
     journal = Journal.open(
         chosen.directory,
         cluster_id=identity.cluster_id,
@@ -157,16 +165,17 @@ def make_sole_voter(
     with contextlib.closing(journal):
         uid = files.random32() << 31 | files.random32() | 1  # never 0
         journal.switch_to_new_cluster(uid)
-        if any(each.damage for each in survivors):
+        if is_damaged:
             journal.set_vote(max(each.term for each in survivors) + 1, None)
-            write_merged_log(files, journal, chosen, survivors)
+            write_merged_log(files, journal, log, others, vhosts)
         version = max(each.configuration.version for each in survivors) + 1
         alone = structs.replace(_member_info_of(chosen), voter=True)
         origin = _describe_origin(journal, chosen, survivors)
         configuration = with_origins_of(Configuration(version, uid, (alone,), origin=origin), chosen.configuration)
-        index = journal.last + 1
-        payload = encode_configuration(configuration)
-        journal.append([Entry(index, journal.current_term, CONFIGURATION, payload)])
+        payloads = [(COMMAND, each) for each in list_closing_commands(journal, log if is_damaged else None)]
+        payloads.append((CONFIGURATION, encode_configuration(configuration)))  # It is last, as it ends the recovery.
+        first, term = journal.last + 1, journal.current_term
+        journal.append([Entry(index, term, kind, payload) for index, (kind, payload) in enumerate(payloads, first)])
         journal.sync()
         journal.lift_voting_restriction()
     return configuration

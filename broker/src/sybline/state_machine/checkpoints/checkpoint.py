@@ -15,7 +15,7 @@ from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
-from sybline.state_machine.meta import TermStart
+from sybline.state_machine.meta import NO_GAPS, LogGaps, TermStart
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.queue_page import PagedQueue, dump_queue
@@ -73,6 +73,7 @@ class Root(Stored, frozen=True):
     term_starts: tuple[TermStart, ...] = ()
     corrections: CorrectionRows = ()
     hashed_keys: bytes = b""
+    gaps: LogGaps = NO_GAPS
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -90,6 +91,7 @@ class Root(Stored, frozen=True):
         "is_expiry_suspended": versions.SUSPENDED_EXPIRY,
         "term_starts": versions.TERM_STARTS,
         "corrections": versions.LASTING_TOTALS,
+        "gaps": versions.LOG_GAPS,
         "hashed_keys": versions.HASHED_IDEMPOTENCY_KEYS,
     }
 
@@ -135,6 +137,7 @@ def begin_checkpoint(state: State, capture: Capture) -> Capture:
         term_starts=state.term_starts,
         corrections=state.corrections.rows(),
         hashed_keys=state.idempotency.hashed.add_to_checkpoint(capture),
+        gaps=state.gaps,
     )
     capture.set_root(_encoder.encode(versions.without_trailing_defaults(root)))
     return capture
@@ -212,7 +215,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.ownership.load(root.ownership, reader)
     state.calendar = LogTimeConverter.decode(root.calendar)
     state.is_expiry_suspended = root.is_expiry_suspended
-    state.term_starts = root.term_starts
+    state.term_starts, state.gaps = root.term_starts, root.gaps
     state.term = root.term_starts[-1].term if root.term_starts else 0
     state.corrections = Corrections(root.corrections)
     state.subscribing = dict(root.subscribing)
@@ -307,6 +310,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
         *suspension,
         *state.term_starts,
         *state.corrections.rows(),
+        *([state.gaps] if state.gaps.entries else ()),
         *([expand(state.idempotency.hashed)] if state.idempotency.hashed else ()),
     )
 

@@ -66,6 +66,34 @@ class ResumeExpiry(Command, frozen=True, tag=70):
     since = versions.SUSPENDED_EXPIRY
 
 
+class LostEntries(Command, frozen=True, tag=71):
+    """Stand in for the first of some consecutive entries that have no good copy. Only a recovery writes this.
+
+    It may follow entries of any state version, because it raises the version first.
+    """
+
+    entries: int
+    version: int  # The newest one that the recovering program knows.
+    last_term: int  # Of the entries that the recovery has kept.
+    vhosts: int  # How many virtual hosts the lost entries have created, as far as the later ones show it.
+    since = versions.LOG_GAPS
+
+
+class EndReplay(Command, frozen=True, tag=72):
+    """Return to the usual rules after `LostEntries`. A recovery appends this in a term of its own."""
+
+    since = versions.LOG_GAPS
+
+
 ClusterCommand: TypeAlias = (
-    SuspendExpiry | ResumeExpiry | DiscardLost | RaiseVersion | SetClock | ResetAccess | AdoptSettings | ChooseSettings
+    SuspendExpiry
+    | ResumeExpiry
+    | DiscardLost
+    | RaiseVersion
+    | SetClock
+    | ResetAccess
+    | AdoptSettings
+    | ChooseSettings
+    | LostEntries
+    | EndReplay
 )

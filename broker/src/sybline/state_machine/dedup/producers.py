@@ -98,10 +98,24 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         row = self._get(_producer_key(user, producer))
         return 0 if row is None else row.sequence
 
-    def last_frame_ms(self, user: str, producer: bytes) -> int:
-        """Return the log time of the newest frame, or 0 for an unknown producer."""
-        row = self._get(_producer_key(user, producer))
-        return 0 if row is None else row.last_ms
+    def skip_missing_frames(self, user: str, frame: EnqueueFrame, now_ms: int) -> None:
+        """Make a frame the next one, because its predecessors may be in a gap of the log.
+
+        It may only have overtaken them, so they are still accepted if they arrive.
+        """
+        row = self._get(name := _producer_key(user, frame.producer)) or ProducerRow(0, 0, [])
+        if row.sequence < frame.after:
+            self._put(name, ProducerRow(frame.after, now_ms, [_hole(row.sequence, frame.after), *row.refused]))
+
+    def record_late_frame(self, user: str, frame: EnqueueFrame, newest: int) -> None:
+        """Remove a frame that was just recorded from the skipped ones, and make `newest` the newest number again."""
+        row = self._get(name := _producer_key(user, frame.producer))
+        assert row is not None
+        holes = []
+        for start, end in _holes(row):
+            holes += (start, min(end, frame.after)), (max(start, frame.sequence), end)
+        replies = [_hole(*each) for each in holes if each[0] < each[1]] + [each for each in row.refused if each[0]]
+        self._put(name, ProducerRow(newest, row.last_ms, replies))
 
     def check_sequence(self, user: str, frame: EnqueueFrame) -> AnyReply | None:
         """Return the reply to a frame that was applied before or is out of order, or None if it is the next one."""
@@ -109,6 +123,8 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         if isinstance(frame, EnqueueNumbered):
             return _reply_to_resend(row, frame) if frame.after < row.sequence else None
         if row.sequence and frame.sequence <= row.sequence:
+            if any(start <= frame.after < frame.sequence <= end for start, end in _holes(row)):
+                return None
             return next(
                 (reply for number, reply in row.refused if number == frame.sequence), Enqueued(0, duplicate=True)
             )
@@ -213,6 +229,17 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         silent_since = [row.last_ms for _, row in self._items()]
         assert silent_since == sorted(silent_since)
         assert len(silent_since) <= limits.PRODUCERS_MAX
+
+
+def _hole(after: int, sequence: int) -> tuple[int, AnyReply]:
+    """Return how a row lists the skipped numbers in (after, sequence]: under 0, which is no frame's number."""
+    return 0, Rejected(Reason.FRAME_MISSING, values=(after, sequence))
+
+
+def _holes(row: ProducerRow) -> Iterator[tuple[int, int]]:
+    for number, reply in row.refused:
+        if not number and isinstance(reply, Rejected) and reply.values:
+            yield int(reply.values[0]), int(reply.values[1])
 
 
 def _reply_to_resend(row: ProducerRow, frame: EnqueueNumbered) -> Resent | Rejected:

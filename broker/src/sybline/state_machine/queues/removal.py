@@ -7,7 +7,7 @@ the list that holds them, such as the ready or the leased list.
 from typing import Final, Literal
 
 from sybline.state_machine import versions
-from sybline.state_machine.queues import side_tables
+from sybline.state_machine.queues import recovered, side_tables
 from sybline.state_machine.queues.dead_lettering.deaths import DUE
 from sybline.state_machine.queues.leases import deleted_messages
 from sybline.state_machine.queues.losses import Loss
@@ -33,6 +33,8 @@ def remove(
     state: State, queue: Queue, which: MessageRange | Literal["unleased", "all"], reason: str, moved_to: str = ""
 ) -> None:
     """Remove messages from a queue. `moved_to` names the target of dead letters."""
+    if state.gaps.replayed_term and not moved_to and reason not in (ACKED, REDRIVEN, DUE, LOST):
+        recovered.keep_removed(state, queue, which)  # After a gap in the log, it may have hit other messages.
     if isinstance(which, str):
         if reason == PURGED:
             deleted_messages.remember(

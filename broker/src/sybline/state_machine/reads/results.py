@@ -32,6 +32,14 @@ class AccessList(NamedTuple):
     consumers: tuple[str, ...]
 
 
+class KeptMessages(NamedTuple):
+    """The queue in which a virtual host has the messages that a recovery could not place."""
+
+    vhost: str  # It is empty for the default one.
+    queue: str
+    messages: int
+
+
 class MessagesInLog(NamedTuple):
     """The messages of a queue whose bodies are in one range of the log."""
 

@@ -8,11 +8,12 @@ from collections.abc import Sequence
 from sybline import limits
 from sybline.state_machine.commands import Caller, Enqueue
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueFeatures
-from sybline.state_machine.queues import live_bodies
+from sybline.state_machine.queues import live_bodies, recovered
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes, wait_lists
 from sybline.state_machine.queues.enqueue import publishing
 from sybline.state_machine.queues.live_bodies import LiveRuns
 from sybline.state_machine.queues.routing import destinations
+from sybline.state_machine.reads.results import KeptMessages
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.replies import AnyReply
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -96,11 +97,22 @@ class StateReads:
         """Return the sequence number of a producer's newest stored message, or 0 if it is unknown (T-2)."""
         return self._state.producers.last_sequence(self._state.accounts.dedup_namespace_of(caller), producer)
 
-    def has_published_in_this_term(self, caller: Caller, producer: bytes) -> bool:
-        """Return whether a producer has stored a frame since the last election, which any lost history precedes."""
-        state = self._state
-        last_ms = state.producers.last_frame_ms(state.accounts.dedup_namespace_of(caller), producer)
-        return bool(state.term_starts) and 0 < state.term_starts[-1].now_ms < last_ms
+    @property
+    def next_vhost(self) -> int:
+        """Return the number that the next virtual host will get."""
+        return self._state.next_vhost
+
+    @property
+    def lost_entries(self) -> int:
+        """Return how many log entries the recoveries of this cluster have lost."""
+        return self._state.gaps.entries
+
+    def count_kept_messages(self) -> list[KeptMessages]:
+        """Return what the replay after a gap in the log has kept, and nobody has redriven or deleted since."""
+        queues = filter(None, map(recovered.find_queue, self._state.named_vhosts.values()))
+        return [
+            KeptMessages(self._state.vhosts[each.vhost].name, each.name, each.total) for each in queues if each.total
+        ]
 
     def vhost(self, number: int) -> VhostReads:
         """Return a read-only view of a virtual host, which is empty if the virtual host does not exist."""

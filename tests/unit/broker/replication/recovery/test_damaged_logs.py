@@ -9,6 +9,7 @@ import pytest
 
 from sybline import limits
 from sybline.membership.configuration import ClusterOrigin, Configuration, MemberInfo, with_origins_of
+from sybline.replication.calls.codec import decode_command
 from sybline.replication.recovery.forced_configuration import (
     RecoveryRefused,
     SurvivorComparison,
@@ -45,7 +46,7 @@ def test_forced_recovery_is_needed_if_a_majority_has_damaged_logs_and_one_lacks_
 
 
 @pytest.mark.parametrize(("lost", "everywhere"), [([(3, 7), (4, 7, 8), (7, 9)], [7]), ([(3, 5, 6, 9)], [3, 5, 6, 9])])
-def test_forced_recovery_replaces_only_entries_without_an_intact_copy_with_no_ops(
+def test_forced_recovery_replaces_only_entries_without_an_intact_copy(
     lost: list[tuple[int, ...]], everywhere: list[int]
 ) -> None:
     disk, outlook = damaged(*lost, voters=len(lost))
@@ -56,7 +57,8 @@ def test_forced_recovery_replaces_only_entries_without_an_intact_copy_with_no_op
     assert not read_survivor(disk, outlook.best.directory).damage
     journal = start(disk, outlook.best.directory)
     assert [entry.index for entry in ENTRIES if journal.read_stored_entry(entry.index) != entry] == everywhere
-    assert {journal.entry(index).kind for index in everywhere} == {NO_OP}
+    marks = [decode_command(each.payload) for each in map(journal.entry, everywhere) if each.kind != NO_OP]
+    assert sum(each.entries for each in marks) == len(everywhere)
     assert journal.cluster_uid != outlook.best.cluster_uid
 
 

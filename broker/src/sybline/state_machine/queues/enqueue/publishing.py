@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from sybline import limits
+from sybline.jobs.frameworks import DRAMATIQ_SUFFIXES
 from sybline.state_machine import versions
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueFrame, EnqueueNumbered, EnqueuePart
 from sybline.state_machine.meta import Decision, Effect, Meta
@@ -77,7 +78,8 @@ def decide_enqueue(state: State, meta: Meta, command: Enqueue) -> Decision:
         return rejected
     loads = _load_per_queue(vhost, command)
     for queue in loads:
-        if queue.producers is not None and (rejected := decide(state, caller, AddToQueue(queue.name, action))):
+        is_guarded = queue.producers is not None or queue.name.endswith(DRAMATIQ_SUFFIXES)
+        if is_guarded and (rejected := decide(state, caller, AddToQueue(queue.name, action))):
             return rejected
     for queue, load in loads.items():
         rejected = _queue_full_rejection(state, queue, load)
@@ -186,7 +188,7 @@ def _decide_routed_frame(
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if _has_idempotency_key(command) and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
-        return _record_for_resends(state, meta, user, command, reply)
+        return record_for_resends(state, meta, user, command, reply)
 
     return change
 
@@ -201,15 +203,18 @@ def _free_group_rates(state: State, destinations: Destinations, rejections: Mapp
             return
 
 
-def _record_for_resends(state: State, meta: Meta, user: str, command: EnqueueFrame, reply: AnyReply) -> AnyReply:
+def record_for_resends(state: State, meta: Meta, user: str, command: EnqueueFrame, reply: AnyReply) -> AnyReply:
     """Keep a frame's reply for its producer, and return it. That of a part also covers the earlier parts."""
+    newest = state.producers.last_sequence(user, command.producer) if state.gaps.entries else 0
     if isinstance(command, EnqueuePart):
         keys = reply.keys if isinstance(reply, PartlyEnqueued) else ()
-        return state.producers.record_frame_part(user, command, keys, meta.index, state.now_ms)
-    if isinstance(command, EnqueueNumbered):
+        reply = state.producers.record_frame_part(user, command, keys, meta.index, state.now_ms)
+    elif isinstance(command, EnqueueNumbered):
         state.producers.record_numbered(user, command, reply, state.now_ms)
     elif command.producer:
         state.producers.remember(user, command.producer, command.sequence, reply, state.now_ms)
+    if command.sequence < newest:
+        state.producers.record_late_frame(user, command, newest)
     return reply
 
 
