@@ -25,7 +25,7 @@ _TEXTS: Final = {
     "error_type": ("TYPE", "its error has this type, as `count --by error_type` shows it"),
     "cause": ("CAUSE", "its error has this type and was raised in this line, as `count --by cause` shows it"),
     "job_state": ("STATE", "the job is waiting, scheduled, running, retrying or failed"),
-    "reason": ("REASON", "it was dead-lettered for this reason: delivery_limit, discarded, expired or overflow"),
+    "reason": ("REASON", "why it was dead-lettered: delivery_limit, discarded, expired, overflow or recovered"),
     "session": ("ID", "this session holds it unacked; see `sybline sessions list`"),
 }
 TIME_FORMS: Final = "an age such as 2h, or a time with its zone such as 2030-01-31T08:00Z"

@@ -38,7 +38,7 @@ class DeadLetter(_DeadLetterFields):
     Attributes:
         queue: The source queue.
         reason: `delivery_limit` if it reached `max_attempts`, `discarded` if a consumer rejected it, `expired` if its
-            TTL passed, or `overflow` if a full queue dropped it.
+            TTL passed, `overflow` if a full queue dropped it, or `recovered` if `sybline recover` could not place it.
         failures: The number of failed attempts in the source queue.
         first_failed_at: When the first attempt failed, or None if none did.
         last_failed_at: When it last failed, or was rejected, expired or dropped.

@@ -29,6 +29,7 @@ def create_queue(state: State, vhost: Vhost, name: str) -> Queue:
 
 
 def is_created_by_replay(queue: Queue) -> bool:
+    """Return whether a queue has kept messages, or stands in for a lost queue."""
     return queue.dead_letter_of == queue.name
 
 

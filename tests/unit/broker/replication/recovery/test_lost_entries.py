@@ -216,9 +216,10 @@ def test_interrupted_recovery_ends_the_replay_when_it_is_repeated(monkeypatch: p
         journal.sync()
         raise InterruptedError
 
-    with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+    with monkeypatch.context() as patch:
         patch.setattr("sybline.replication.recovery.forced_configuration.list_closing_commands", crash)
-        recover(disk, log.log[30])
+        with pytest.raises(InterruptedError):
+            recover(disk, log.log[30])
     make_sole_voter(disk, read_survivor(disk, ROOT), options=OPTIONS)
     with closing(Journal.open(ROOT, cluster_id="test", member=1, files=disk, options=OPTIONS)) as journal:
         machine = load_state(journal)
