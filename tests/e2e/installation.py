@@ -6,6 +6,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
+import yaml
+
 from charts.generate import HELM_TEMPLATE
 from tests.e2e.kube import Failed, Kube, run, wait_for
 
@@ -70,6 +72,7 @@ def install_operator(kube: Kube, image: str, broker_image: str, *settings: str) 
     show = [*HELM_TEMPLATE, RELEASE, OPERATOR_CHART, "--show-only", "templates/crd.yaml"]
     apply = ["kubectl", "apply", "--server-side", "--force-conflicts", "-f", "-"]
     run(apply, text=run(show))
+    grant_crd_reads(kube)
     values = [
         f"image.repository={repository}",
         f"image.tag={tag}",
@@ -80,6 +83,15 @@ def install_operator(kube: Kube, image: str, broker_image: str, *settings: str) 
         *settings,
     ]
     helm(kube, "install", RELEASE, OPERATOR_CHART, *_sets(values))
+
+
+def grant_crd_reads(kube: Kube) -> None:
+    """Give a namespace's operator the ClusterRole that a release without the CRDs lacks. It goes with the namespace."""
+    show = [*HELM_TEMPLATE, RELEASE, OPERATOR_CHART, "-n", kube.namespace, "--show-only", "templates/crd-reader.yaml"]
+    uid = kube.get("namespace", kube.namespace)["metadata"]["uid"]
+    owner = {"apiVersion": "v1", "kind": "Namespace", "name": kube.namespace, "uid": uid}
+    for body in filter(None, yaml.safe_load_all(run(show))):
+        kube.apply({**body, "metadata": {"name": body["metadata"]["name"], "ownerReferences": [owner]}})
 
 
 def upgrade_operator(kube: Kube, *values: str) -> None:

@@ -15,7 +15,7 @@ from tests.e2e.api_server import define_clusters, own_namespace
 from tests.e2e.chosen import use_or_exit
 from tests.e2e.crash_matrix import check_routes
 from tests.e2e.host_operator import HostOperator
-from tests.e2e.installation import OPERATOR_CHART, RELEASE, tell_state
+from tests.e2e.installation import OPERATOR_CHART, RELEASE, grant_crd_reads, tell_state
 from tests.e2e.kube import Failed, Kube, Unsupported, run
 from tests.e2e.life import Life
 from tests.support.needs import MUST_RUN
@@ -56,6 +56,7 @@ def grant_operator(own: Kube, tenant: Kube) -> str:
     show = ["--set", watched, "--set", "replicas=1", "--show-only", "templates/rbac.yaml"]
     roles = run([*HELM_TEMPLATE, RELEASE, str(OPERATOR_CHART), "-n", own.namespace, *show])
     run(["kubectl", "apply", "-f", "-"], text=roles)
+    grant_crd_reads(own)
     config = json.loads(run(["kubectl", "config", "view", "--minify", "--flatten", "-o", "json"]))
     config["users"][0]["user"] = {"token": own.kubectl("create", "token", RELEASE, "--duration=2h").strip()}
     return json.dumps(config)

@@ -138,30 +138,35 @@ class Run:
             counts[verb] = counts.get(verb, 0) + int(float(count))
         return counts
 
-    def delete_a_namespace_without_operator(self) -> None:
-        """The namespace ends at once. The next operator applies each policy, but destroys no message."""
+    def delete_without_operator(self) -> None:
+        """The next operator applies the policies of deleted resources, but not those of a deleted namespace."""
         self._admit_shop()
         policies = {"retained": "Retain", "empty": "Delete", "full": "Delete", "draining": "DeleteIfEmpty"}
-        for name, policy in policies.items():
-            self.shop.queue(name, name=f"shop.{name}", onDelete=policy)
-        self.shop.user("leaving")
-        self.shop.wait_ready(*(f"sybq/{name}" for name in policies), "sybu/leaving")
+        for team, prefix in ((self.own, "own"), (self.shop, "shop")):
+            for name, policy in policies.items():
+                team.queue(name, name=f"{prefix}.{name}", onDelete=policy)
+            team.user("leaving")
+            team.wait_ready(*(f"sybq/{name}" for name in policies), "sybu/leaving")
         namespace, began_s = self.shop.kube.namespace, time.monotonic()
         with administrator(self.life) as admin:
             for name in ("retained", "full", "draining"):
-                admin.publish(f"shop.{name}")
+                admin.publish(f"own.{name}")
             self.operator.kill()
+            self.own.kube.kubectl("delete", *(f"sybq/{name}" for name in policies), "sybu/leaving")
             delete_namespace(self.shop.kube)
             print(f"the namespace is gone after {time.monotonic() - began_s:.0f} s", flush=True)
             # An operator of all namespaces needs none of this, but this one lost its Role with the namespace.
             run(["kubectl", "create", "namespace", namespace])
             grant_operator(self.life.kube, self.shop.kube)
             self.operator.start()
-            wait_for("the user is deleted", lambda: not admin.user(f"{namespace}.leaving"), deadline_s=SETTLED_S)
-            assert not admin.queue("shop.empty")
-            assert [admin.queue(f"shop.{name}").counts.ready for name in ("retained", "full", "draining")] == [1, 1, 1]
-            admin.call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name="shop.draining", all=True))
-            wait_for("the drained queue is deleted", lambda: not admin.queue("shop.draining"), deadline_s=SETTLED_S)
+            user = f"{self.own.kube.namespace}.leaving"
+            wait_for("the user is deleted", lambda: not admin.user(user), deadline_s=SETTLED_S)
+            assert not admin.queue("own.empty")
+            assert [admin.queue(f"own.{name}").counts.ready for name in ("retained", "full", "draining")] == [1, 1, 1]
+            admin.call("Queues.PurgeQueue", queues_pb2.PurgeQueueRequest(name="own.draining", all=True))
+            wait_for("the drained queue is deleted", lambda: not admin.queue("own.draining"), deadline_s=SETTLED_S)
+            self.own.wait_warning("UserRetained")
+            assert all([admin.user(f"{namespace}.leaving"), *(admin.queue(f"shop.{name}") for name in policies)])
 
     def steps(self) -> dict[str, Callable[[], None]]:
         """Return the steps by name, in their order."""
@@ -169,7 +174,7 @@ class Run:
         own = (
             self.reject_wrong_specs,
             self.confine_a_tenant,
-            self.delete_a_namespace_without_operator,
+            self.delete_without_operator,
             self.lose_the_cluster,
             self.rest_with_many,
         )

@@ -18,16 +18,17 @@ from sybline_operator.topology.reconciler import TopologyReconciler
 from sybline_operator.topology.resources import API_VERSION, KINDS, Resource
 from tests.support.api_server import Api
 from tests.support.replicas import batch
-from tests.unit.operator.kube import NOW, Kube
+from tests.unit.operator.kube import NOW
+from tests.unit.operator.lifecycle import LifecycleKube
 
 KEY = ("messaging", "main")
 CLUSTER = f"/apis/{API_VERSION}/namespaces/messaging/syblineclusters/main"
 
 
-class _InProcess(KubernetesApi):
+class InProcess(KubernetesApi):
     """Calls the stub without HTTP."""
 
-    def __init__(self, kube: Kube) -> None:
+    def __init__(self, kube: LifecycleKube) -> None:
         super().__init__(None)
         self._kube = kube
 
@@ -41,6 +42,8 @@ class _InProcess(KubernetesApi):
         return answer
 
     def _answer(self, method: str, path: str, query: Any, body: Any) -> Any:
+        if rejection := self._kube.admit(method, path):
+            return rejection
         if "dryRun" in (query or {}):
             return 200, body
         if "fieldManager" in (query or {}):  # An apply of a Secret, which has no other manager.
@@ -52,9 +55,8 @@ class World:
     """See the module."""
 
     def __init__(self, api: Api) -> None:
-        self.api, self.kube, self.now_s = api, Kube(), 0.0
-        self.kubernetes = _InProcess(self.kube)
-        self._created = 0
+        self.api, self.kube, self.now_s = api, LifecycleKube(), 0.0
+        self.kubernetes = InProcess(self.kube)
         self.brokers = Brokers(self.kubernetes)
         self.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop."}])
         self.restart_operator()
@@ -104,15 +106,14 @@ class World:
     def put(self, kind: str, name: str, spec: Json, namespace: str = "shop") -> str:
         """Create or change a resource, and return its path."""
         path = f"/apis/{API_VERSION}/namespaces/{namespace}/{plural(kind)}/{name}"
-        self._created += 1
-        about = {"namespace": namespace, "name": name, "creationTimestamp": f"{self._created:04}"}
+        about = {"namespace": namespace, "name": name}
         before = self.kube.objects.get(path, {"apiVersion": API_VERSION, "kind": kind, "metadata": about})
         cluster = {"namespace": KEY[0], "name": KEY[1]}
         self.index.record_resource(Resource(self.kube._store(path, {**before, "spec": {"cluster": cluster, **spec}})))
         return path
 
     def delete(self, path: str, *, is_seen: bool = True) -> None:
-        body = self.kube.objects.pop(path)
+        body = self.kube.remove(path)
         if is_seen:
             self.index.record_resource(Resource(body), is_deleted=True)
         else:

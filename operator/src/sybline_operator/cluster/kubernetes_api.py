@@ -131,6 +131,19 @@ class KubernetesApi:
         found = self._call("list", _api_path(api_version, kind, namespace), query=query)
         return list(found["items"])
 
+    def read_verbs(self, api_version: str) -> Json:
+        """Return the verbs of each resource that an API group serves. Every account may read this discovery."""
+        try:
+            return {each["name"]: each["verbs"] for each in self._call("get", f"/apis/{api_version}")["resources"]}
+        except _NotFoundError:
+            return {}
+
+    def can_watch_from(self, api_version: str, kind: str, namespace: str, version: str) -> bool:
+        """Return whether the API server still has all events of a kind since a resourceVersion."""
+        # No object has an empty name, so the only possible event is the error that the version is too old.
+        query = {"watch": "true", "resourceVersion": version, "timeoutSeconds": "1", "fieldSelector": "metadata.name="}
+        return not self._call("list", _api_path(api_version, kind, namespace), query=query)
+
     def preview_apply(self, body: Json) -> Json:
         """Return the object as `apply` would store it, with the changes of mutating webhooks. Nothing is written."""
         return self._call("dry-run", _path_of(body), query={**_AS_MANAGER, "dryRun": "All"}, body=body, content=_APPLY)
@@ -278,6 +291,8 @@ class KubernetesApi:
             raise ApiError(what, 0, _one_line(error)) from error
         finally:
             self._on_answer(verb, status)
+        if status == HTTPStatus.OK and not text and "watch" in (query or {}):
+            return {}
         return _parse_response(what, status, text, is_read=method == "GET")
 
 

@@ -296,7 +296,7 @@ def apply_and_claim_object(topology: Topology, resource: Resource, outcome: Outc
     vhost, claim = topology.find_vhost(resource.vhost), resource.key
     before, subject = vhost.claim(claim), claim.replace("/", " ", 1)
     applied = create_or_update_object(topology, vhost, resource)
-    owner = topology.build_owner(resource.owner, resource.on_delete)
+    owner = topology.build_owner(resource)
     if before != owner:
         vhost.set_claim(claim, owner)
     if resource.was_applied:

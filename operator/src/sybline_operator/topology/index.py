@@ -21,8 +21,12 @@ class _WatchedResource(NamedTuple):
     at_s: float
 
 
-class _DeletedResource(NamedTuple):
+class Deletion(NamedTuple):
+    """What the watch event of a deletion says about the resource."""
+
     uid: str
+    created: str
+    version: str  # The resourceVersion.
     on_delete: OnDelete
     was_applied: bool
     at_s: float
@@ -35,7 +39,7 @@ class Index:
         self.clock = clock
         self._clusters: dict[Key, object] = {}
         self._seen: dict[Key, dict[OwnedObject, _WatchedResource]] = {}
-        self._deleted: dict[Key, dict[OwnedObject, _DeletedResource]] = {}
+        self._deleted: dict[Key, dict[OwnedObject, Deletion]] = {}
         self._lock = threading.Lock()
 
     def record_cluster(self, body: Json, *, is_deleted: bool = False) -> bool:
@@ -65,9 +69,8 @@ class Index:
             if not is_deleted:
                 seen[owned] = _WatchedResource(resource.namespace, resource.version, self.clock())
                 return before is None or before.version != resource.version
-            deleted[owned] = _DeletedResource(
-                uid, resource.on_delete, "appliedGeneration" in resource.status, self.clock()
-            )
+            version, was_applied = resource.metadata["resourceVersion"], "appliedGeneration" in resource.status
+            deleted[owned] = Deletion(uid, resource.created, version, resource.on_delete, was_applied, self.clock())
             if len(deleted) > limits.DELETIONS_REMEMBERED_MAX:
                 del deleted[next(iter(deleted))]
             return True
@@ -77,11 +80,14 @@ class Index:
         with self._lock:
             return {each.namespace for each in self._seen.get(cluster, {}).values()}
 
-    def policy_at_deletion(self, cluster: Key, owned: OwnedObject) -> OnDelete | None:
-        """Return the `onDelete` with which a resource was deleted, or None if no watch saw the deletion."""
+    def find_deletion(self, cluster: Key, references: Collection[OwnedObject]) -> Deletion | None:
+        """Return the deletion of an object's resource, or None if no watch saw it.
+
+        The default virtual host may be named or omitted, so two deletions can match. If they differ, return None.
+        """
         with self._lock:
-            found = self._deleted.get(cluster, {}).get(owned)
-            return None if found is None else found.on_delete
+            found = [*filter(None, map(self._deleted.get(cluster, {}).get, references))]
+        return max(found, key=lambda each: each.at_s) if len({each.on_delete for each in found}) == 1 else None
 
     def deleted_users(self, cluster: Key) -> set[OwnedObject]:
         """Return the users whose SyblineUser the watch reported as deleted with `onDelete: Delete`.
@@ -93,7 +99,7 @@ class Index:
             return {owned for owned, final in found if final.was_applied and final.on_delete == "Delete"}
 
     def forget_deletion(self, cluster: Key, owned: OwnedObject) -> None:
-        """Forget a deletion that was carried out, so that it does not affect a later object of the same name."""
+        """Forget a deletion that is dealt with, so that it does not affect a later object of the same name."""
         with self._lock:
             self._deleted.get(cluster, {}).pop(owned, None)
 

@@ -120,7 +120,7 @@ class Vhost:
 class Topology:
     """A snapshot of a cluster's virtual hosts, users and roles, cached for one reconcile.
 
-    Kubernetes resources are listed afterwards, so an owner missing from that list has really been deleted.
+    Kubernetes resources are listed afterwards, so an owner missing from that list is really gone.
     """
 
     def __init__(self, cluster: Json, broker: Broker) -> None:
@@ -252,25 +252,34 @@ class Topology:
             raise NotReady(Reason.CONFLICT, f"{resource.target} belongs to {owner}; delete one of the two resources")
 
     # --- Owner.data ---
-    def build_owner(self, name: str, on_delete: OnDelete, *, is_waiting: bool = False) -> accounts_pb2.Owner:
+    def build_owner(self, resource: Resource) -> accounts_pb2.Owner:
         """Return the owner record to store in the broker, with the deletion policy and the cluster's identity."""
-        data = {
-            "onDelete": on_delete,
-            "cluster": self._resource_and_cluster_uids,
-            **({"waiting": True} if is_waiting else {}),
-        }
+        data = {"onDelete": resource.on_delete, "cluster": self._resource_and_cluster_uids, "created": resource.created}
+        return accounts_pb2.Owner(name=resource.owner, data=json.dumps(data))
+
+    def build_waiting_owner(self, name: str) -> accounts_pb2.Owner:
+        """Return the owner record of an object whose resource a person has deleted, and that goes once it is empty."""
+        data = {"onDelete": "DeleteIfEmpty", "cluster": self._resource_and_cluster_uids, "waiting": True}
         return accounts_pb2.Owner(name=name, data=json.dumps(data))
+
+    def recorded_creation(self, owner: accounts_pb2.Owner) -> str:
+        """Return a time that is not after the record was written, or "".
+
+        That is the creationTimestamp of its resource, or in a record of 0.11.0 that of its SyblineCluster.
+        """
+        data, cluster = read_owner_data(owner), self.cluster["metadata"]
+        is_ours = data.get("cluster") == self._resource_and_cluster_uids
+        return str(data.get("created", cluster["creationTimestamp"] if is_ours else ""))
 
     def recorded_deletion_policy(self, owner: accounts_pb2.Owner) -> OnDelete:
         """Return the deletion policy stored in an owner record.
 
         After a restore return Retain, so that the object survives until its Kubernetes resource is reapplied.
         """
+        data = read_owner_data(owner)
+        is_valid = data.get("cluster") == self._resource_and_cluster_uids and HELD_IN not in data
         policies: tuple[OnDelete, ...] = ("Delete", "DeleteIfEmpty")
-        for policy in policies:
-            if any(owner == self.build_owner(owner.name, policy, is_waiting=each) for each in (False, True)):
-                return policy
-        return "Retain"
+        return next((each for each in policies if is_valid and data.get("onDelete") == each), "Retain")
 
     def is_from_backup(self, owner: accounts_pb2.Owner) -> bool:
         """Return whether an object predates a restore or quorum recovery, and its resource has not been applied since.

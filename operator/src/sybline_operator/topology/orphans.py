@@ -12,8 +12,9 @@ from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_K
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, TenantScope
 from sybline_operator.topology.brokers import Rejected
 from sybline_operator.topology.claims import object_from_claim
+from sybline_operator.topology.evidence import Doubt
 from sybline_operator.topology.observed import Topology, Vhost, read_owner_data
-from sybline_operator.topology.resources import OwnedObject, Resource, namespace_of
+from sybline_operator.topology.resources import CLAIMED_KINDS, OwnedObject, Resource, namespace_of
 from sybline_operator.topology.restored_users import disable_restored_user
 from sybline_operator.topology.user_privileges import strip_privileges
 
@@ -69,6 +70,18 @@ def delete_or_release_orphan(
     return event
 
 
+def retain_in_doubt(topology: Topology, owned: OwnedObject, owner: accounts_pb2.Owner, doubt: Doubt) -> Event | None:
+    """Keep an object whose resource may not have been deleted by a person. Raises as `delete_or_release_orphan`."""
+    if doubt.is_final and owner == topology.build_waiting_owner(owner.name):  # A person had deleted it before.
+        return delete_or_release_orphan(topology, owned, owner, None, ())
+    if doubt.is_final and owned.kind != USER_KIND:  # Without its owner, a user would lose its previous password.
+        delete_or_release_orphan(topology, owned, owner, "Retain", ())
+    noun = owned.kind.removeprefix("Sybline")
+    subject = owned.key.replace("/", " ", 1) if owned.kind in CLAIMED_KINDS else f"{noun.lower()} {owned.key}"
+    text = f"Retained {subject}; {owned.owner} is missing, but {doubt.reason}"
+    return Event(f"{noun}Retained", f"{text}. Apply the resource again, or delete the object by hand", "Warning")
+
+
 def choose_deletion_policy(
     topology: Topology, owned: OwnedObject, owner: accounts_pb2.Owner, final: OnDelete | None
 ) -> OnDelete:
@@ -111,7 +124,7 @@ def _delete_or_release_claimed(topology: Topology, vhost: Vhost, owned: OwnedObj
         owned.key.replace("/", " ", 1),
     )
     if policy == "DeleteIfEmpty" and claimed.is_in_use(vhost):
-        waiting = topology.build_owner(owned.owner, policy, is_waiting=True)
+        waiting = topology.build_waiting_owner(owned.owner)
         if vhost.claim(owned.key) == waiting:
             return None
         vhost.set_claim(owned.key, waiting)
@@ -166,7 +179,7 @@ def _delete_or_release_queue(topology: Topology, vhost: Vhost, name: str, policy
     if policy == "Retain":
         _set_owner(vhost, name, owner, accounts_pb2.Owner())
         return Event("QueueRetained", f"Retained queue {name} with its messages; {owner.name} is gone")
-    waiting = topology.build_owner(owner.name, "DeleteIfEmpty", is_waiting=True)
+    waiting = topology.build_waiting_owner(owner.name)
     if_empty = policy == "DeleteIfEmpty"
     if if_empty and owner == waiting and _has_messages(vhost, name):
         return None  # Another attempt would only fill the log and the audit log.

@@ -136,7 +136,7 @@ def apply_queue(topology: Topology, resource: Resource, outcome: Outcome) -> Non
 
 
 def _record_queue_owner(topology: Topology, vhost: Vhost, resource: Resource) -> None:
-    queue, owner = vhost.queues[resource.target], topology.build_owner(resource.owner, resource.on_delete)
+    queue, owner = vhost.queues[resource.target], topology.build_owner(resource)
     if queue.owner != owner:
         request = pb.SetQueueOwnerRequest(name=queue.name, owner=owner, expected_owner=queue.owner.name)
         vhost.call("Queues.SetQueueOwner", request)
@@ -228,7 +228,7 @@ def _plan_queue_changes(current: Definitions, resource: Resource, *, is_for_jobs
     kept = current.find_queue(letters) or _pick_keys(has, "consumers")
     if spec.dead_letters:
         wanted[name]["dead_letters"] = True
-        # A worker or a command has bounded the failed jobs. Only `deadLetterQueue` overrides that.
+        # A worker or a command has chosen the limits of the failed jobs. Only `deadLetterQueue` overrides that.
         is_inherited = not QueueOptions.from_keys(kept).non_limit_options() and all(
             kept.get(key) == has.get(key) for key in DEAD_LETTER_LIMITS
         )

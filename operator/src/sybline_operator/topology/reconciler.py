@@ -5,16 +5,17 @@ message counts.
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from http import HTTPStatus
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
 
-from sybline.conventions.claims import ClaimKind
+from sybline.conventions.claims import ClaimKind, split_claim
 from sybline.definitions.model import SIDES
 from sybline.v1 import accounts_pb2
 from sybline_operator import limits
@@ -32,9 +33,10 @@ from sybline_operator.topology.claims import (
     check_claimed_object_scope,
     restrict_claimed_object_to_scope,
 )
-from sybline_operator.topology.index import Index
+from sybline_operator.topology.evidence import Doubt, Evidence
+from sybline_operator.topology.index import Deletion, Index
 from sybline_operator.topology.observed import Outcome, Topology
-from sybline_operator.topology.orphans import Event, choose_deletion_policy, delete_or_release_orphan
+from sybline_operator.topology.orphans import Event, choose_deletion_policy, delete_or_release_orphan, retain_in_doubt
 from sybline_operator.topology.queues import apply_queue, check_queue_scope, restrict_queue_to_scope
 from sybline_operator.topology.resources import (
     API_VERSION,
@@ -44,7 +46,6 @@ from sybline_operator.topology.resources import (
     OwnedObject,
     Reason,
     Resource,
-    namespace_of,
 )
 from sybline_operator.topology.restored_users import disable_restored_user
 from sybline_operator.topology.status import Reporter
@@ -62,6 +63,15 @@ _CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  #
 _CONFINEMENTS: Final = {QUEUE_KIND: restrict_queue_to_scope, USER_KIND: restrict_user_to_scope}
 
 
+class _Orphan(NamedTuple):
+    """A broker object whose resource is missing."""
+
+    owned: OwnedObject
+    owner: accounts_pb2.Owner
+    final: OnDelete | None  # The resource's last `onDelete`, or None if no watch saw its deletion.
+    doubt: Doubt | None
+
+
 @dataclass(slots=True)
 class _DriftCheckRound:
     """The progress of one cluster's periodic drift check. It is kept in memory; losing it only repeats work."""
@@ -73,6 +83,8 @@ class _DriftCheckRound:
     tidy: set[str] = field(default_factory=set)  # The virtual hosts that are known to have no temporary objects.
     next_s: float | None = None  # When the next round begins. It is None until this one is complete.
     missing_since_s: dict[OwnedObject, float] = field(default_factory=dict)
+    # By kind and namespace, whether the list has had no resource since an error.
+    is_suspect: dict[tuple[str, str], bool] = field(default_factory=lambda: defaultdict(bool))
     deferred_since_s: dict[str, float] = field(default_factory=dict)  # See `_Reconcile._apply_batches`.
     reported: dict[OwnedObject, Event] = field(
         default_factory=dict
@@ -100,7 +112,11 @@ class TopologyReconciler:
         """
         key = namespace, name
         progress = self._rounds.setdefault(key, _DriftCheckRound())
-        again_s = _Reconcile(self, key, progress).run()
+        try:
+            again_s = _Reconcile(self, key, progress).run()
+        except ApiError:
+            progress.is_suspect = defaultdict(lambda: True)
+            raise
         if again_s is None:
             del self._rounds[key]
             self.brokers.close(key)
@@ -114,6 +130,7 @@ class _Reconcile:
         self._key, self._round = key, progress
         self._began_s = self._index.clock()
         self._cluster: Json | None = None
+        self._evidence = Evidence(self._api)
         self._listed: set[tuple[str, str]] = set()  # The kinds and namespaces whose lists succeeded.
         self._failed_users: set[str] = set()  # The SyblineUsers that could not be applied, as owners.
         self._pending: dict[str, Resource] = {}  # By owner, those that new users of their namespace wait for.
@@ -131,7 +148,7 @@ class _Reconcile:
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
         owned = {each for found in self._find_owned_objects() for each in self._topology.equivalent_references(found)}
-        resources = self._list_resources({namespace_of(each.owner) or "" for each in owned})
+        resources = self._list_resources({each.namespace for each in owned})
         self._topology.existing = set(map(self._topology.object_reference, resources))
         self._topology.listed_namespaces = self._listed
         self._index.prune(self._key, listed={each.owned for each in resources}, owned=owned, before_s=self._began_s)
@@ -148,10 +165,7 @@ class _Reconcile:
             return limits.REQUEUE_S
 
     def _list_resources(self, more: Iterable[str] = ()) -> list[Resource]:
-        """Return the cluster's resources.
-
-        A namespace that cannot be listed is skipped, and its broker objects are not treated as orphans.
-        """
+        """Return the cluster's resources. A kind that cannot be listed in a namespace is skipped there."""
         found = []
         for namespace in filter(self._brokers.watches, sorted({*self._index.namespaces(self._key), *more})):
             for kind in KINDS:
@@ -161,8 +175,10 @@ class _Reconcile:
                     if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
                         raise
                     log.warning("resources_not_listed", namespace=namespace, kind=kind, reason=str(error))
+                    self._round.is_suspect[kind, namespace] = True
                     continue
                 self._listed.add((kind, namespace))
+                self._round.is_suspect[kind, namespace] &= not items
                 found += [each for each in map(Resource, items) if each.cluster == self._key]
         return found
 
@@ -372,15 +388,11 @@ class _Reconcile:
 
     def _find_deletions(self, resources: list[Resource]) -> Iterator[OwnedObject]:
         """Yield the policies and bindings that are to be deleted."""
-        for owned, owner in self._find_orphans(resources):
-            if owned.kind in (POLICY_KIND, BINDING_KIND) and not owned.key.startswith(
-                (ClaimKind.VHOST, ClaimKind.EXCHANGE)
-            ):
+        for owned, owner, final, doubt in self._find_orphans(resources):
+            is_batchable = not owned.key.startswith((ClaimKind.VHOST, ClaimKind.EXCHANGE))
+            if doubt is None and is_batchable and owned.kind in (POLICY_KIND, BINDING_KIND):
                 with suppress(ValueError):  # `_handle_orphan` reports a claim that the operator has not written.
-                    if (
-                        choose_deletion_policy(self._topology, owned, owner, self._policy_at_deletion(owned))
-                        != "Retain"
-                    ):
+                    if choose_deletion_policy(self._topology, owned, owner, final) != "Retain":
                         yield owned
 
     def _apply(self, resource: Resource, outcome: Outcome) -> NotReady | ApiError | None:
@@ -451,12 +463,13 @@ class _Reconcile:
         """
         now_s, before = self._index.clock(), self._round.missing_since_s
         # The reverse order of creation, so that an exchange is empty once its bindings are gone.
-        orphans = sorted(self._find_orphans(resources), key=lambda each: -KINDS.index(each[0].kind))
-        since_s = {owned: before.get(owned, now_s) for owned, _ in orphans}
+        orphans = sorted(self._find_orphans(resources), key=lambda each: -KINDS.index(each.owned.kind))
+        since_s = {each.owned: before.get(each.owned, now_s) for each in orphans}
         self._round.missing_since_s = since_s
         self._round.reported = {owned: event for owned, event in self._round.reported.items() if owned in since_s}
         again_s = limits.TOPOLOGY_ROUND_S
-        for owned, owner in orphans:
+        for orphan in orphans:
+            owned = orphan.owned
             # The resources were listed after the reconcile began, so they were still missing after the delay.
             wait_s = since_s[owned] + limits.ORPHAN_DELAY_S - self._began_s
             if wait_s > 0 or (owned.kind != USER_KIND and owned.vhost not in self._batched):
@@ -465,7 +478,8 @@ class _Reconcile:
                 return 0.0
             else:
                 self._may_act()
-                self._handle_orphan(owned, owner, resources)
+                doubt = orphan.doubt or self._inherit_doubt(owned, orphans)
+                self._handle_orphan(orphan._replace(doubt=doubt), resources)
         return again_s
 
     def _find_owned_objects(self) -> dict[OwnedObject, accounts_pb2.Owner]:
@@ -473,42 +487,58 @@ class _Reconcile:
         users = ((owned, self._topology.users.get(owned.key)) for owned in self._index.deleted_users(self._key))
         return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
 
-    def _find_orphans(self, resources: list[Resource]) -> Iterator[tuple[OwnedObject, accounts_pb2.Owner]]:
-        """Yield the broker objects whose owning Kubernetes resource is gone, each with its ownership record.
+    def _find_orphans(self, resources: list[Resource]) -> Iterator[_Orphan]:
+        """Yield the broker objects whose owning Kubernetes resource is missing from a watched namespace.
 
-        An object is skipped if another resource now declares it, as after a rename. Users are treated more strictly: a
-        replacement SyblineUser that fails to apply does not count, and a deletion event from the watch is enough even
-        if the namespace can no longer be listed.
+        An object is skipped if another resource now declares it, as after a rename. A replacement SyblineUser that
+        fails to apply does not count.
         """
         topology = self._topology
         located = (topology.object_reference(each) for each in resources if self._check_scope(each) is None)
         wanted = {(each.kind, each.vhost, each.key) for each in located if each.owner not in self._failed_users}
-        deleted = self._index.deleted_users(self._key).difference(topology.existing)
-        for owned, owner in self._find_owned_objects().items():
-            if (
-                owned.kind == USER_KIND
-                and topology.is_from_backup(owner)
-                and self._policy_at_deletion(owned) != "Delete"
-            ):
-                continue  # It stays disabled, and keeps its owner for the resource that may still come.
-            if (owned.kind, owned.vhost, owned.key) not in wanted and (owned in deleted or topology.is_orphan(owned)):
-                yield owned, owner
+        edited = {each.owner for each in resources if each.kind == BINDING_KIND}  # They ask for other bindings now.
+        missing = [
+            (owned, owner, self._index.find_deletion(self._key, topology.equivalent_references(owned)))
+            for owned, owner in self._find_owned_objects().items()
+            if (owned.kind, owned.vhost, owned.key) not in wanted and owned not in topology.existing
+            if self._brokers.watches(owned.namespace)
+        ]
+        # The earliest deletion first, because its evidence may also hold for the later ones.
+        for owned, owner, seen in sorted(missing, key=lambda each: each[2].at_s if each[2] else 0.0):
+            final = seen.on_delete if seen else None
+            doubt = None if owned.owner in edited else self._find_doubt(owned, owner, seen)
+            # A restored user stays disabled, and keeps its owner for the resource that may still come.
+            if owned.kind != USER_KIND or not topology.is_from_backup(owner) or (final == "Delete" and doubt is None):
+                yield _Orphan(owned, owner, final, doubt)
 
-    def _policy_at_deletion(self, owned: OwnedObject) -> OnDelete | None:
-        """Return a deleted resource's final `onDelete`, or None if the watch saw no deletion.
+    def _find_doubt(self, owned: OwnedObject, owner: accounts_pb2.Owner, seen: Deletion | None) -> Doubt | None:
+        where = owned.kind, owned.namespace
+        was_deleted = seen is not None or owner == self._topology.build_waiting_owner(owner.name)
+        is_listed = where in self._listed and (was_deleted or not self._round.is_suspect[where])
+        created = seen.created if seen else self._topology.recorded_creation(owner)
+        began_s = self._index.clock()
+        doubt = self._evidence.find_doubt(*where, created, seen, is_listed=is_listed)
+        self._ends_s += self._index.clock() - began_s  # Otherwise, slow checks could leave no time to act on them.
+        return doubt
 
-        The default virtual host may be named or omitted, so two deletions can match. If they differ, return None.
-        """
-        found = {
-            self._index.policy_at_deletion(self._key, each) for each in self._topology.equivalent_references(owned)
-        } - {None}
-        return found.pop() if len(found) == 1 else None
+    def _inherit_doubt(self, owned: OwnedObject, orphans: list[_Orphan]) -> Doubt | None:
+        """Return a doubt for a virtual host whose deletion has waited for resources that then went by accident."""
+        if owned.kind != VHOST_KIND or owned not in self._round.reported:
+            return None
+        name, users = split_claim(owned.key)[1], self._topology.users
+        for other, _, _, doubt in orphans:
+            if doubt and name in (users[other.key].vhosts if other.kind == USER_KIND else [other.vhost]):
+                return doubt._replace(reason=f"so is {other.owner}, which used it, and {doubt.reason}")
+        return None
 
-    def _handle_orphan(self, owned: OwnedObject, owner: accounts_pb2.Owner, resources: list[Resource]) -> None:
-        topology = self._topology
+    def _handle_orphan(self, orphan: _Orphan, resources: list[Resource]) -> None:
+        topology, (owned, owner, final, doubt) = self._topology, orphan
         try:
-            event = delete_or_release_orphan(topology, owned, owner, self._policy_at_deletion(owned), resources)
-            if owned.kind == USER_KIND:
+            if doubt is None:
+                event = delete_or_release_orphan(topology, owned, owner, final, resources)
+            else:
+                event = retain_in_doubt(topology, owned, owner, doubt)
+            if owned.kind == USER_KIND and (doubt is None or doubt.is_final):
                 self._index.forget_deletion(self._key, owned)
         except (Rejected, ValueError) as error:
             event = Event("DeletionFailed", f"{owned.owner} is gone, but {owned.key} remains: {error}", "Warning")
@@ -524,4 +554,4 @@ def _is_new_user(resource: Resource) -> bool:
 def _apply_order_key(resource: Resource) -> tuple[bool, int, str]:
     """Return a sort key: changed resources first, then by kind, then oldest first, so it wins name conflicts."""
     is_unchanged = resource.status.get("observedGeneration") == resource.metadata["generation"]
-    return is_unchanged, KINDS.index(resource.kind), resource.metadata["creationTimestamp"]
+    return is_unchanged, KINDS.index(resource.kind), resource.created

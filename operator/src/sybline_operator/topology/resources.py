@@ -71,6 +71,10 @@ class OwnedObject(NamedTuple):
     def kind(self) -> str:
         return self.owner.partition(" ")[0]
 
+    @property
+    def namespace(self) -> str:
+        return namespace_of(self.owner) or ""
+
 
 @dataclass(frozen=True, slots=True)
 class Resource:
@@ -109,6 +113,10 @@ class Resource:
     def version(self) -> tuple[str, int]:
         """Return a value that changes with the spec, and when the resource is recreated."""
         return self.metadata["uid"], self.metadata["generation"]
+
+    @property
+    def created(self) -> str:
+        return str(self.metadata["creationTimestamp"])
 
     @property
     def cluster(self) -> Key:

@@ -14,7 +14,7 @@ from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.crash_points import reach_crash_point
 from sybline_operator.resource.metadata import check_metadata
 from sybline_operator.resource.topology import TenantScope, UserSpec
-from sybline_operator.topology.observed import Outcome, Topology
+from sybline_operator.topology.observed import Outcome, Topology, read_owner_data
 from sybline_operator.topology.resources import NotReady, Reason, Resource
 from sybline_operator.topology.restored_users import DISABLED, enable_restored_user
 from sybline_operator.topology.user_privileges import ROOT, apply_privileges, check_tags, check_user_may_be_adopted
@@ -143,7 +143,7 @@ def apply_user(
     restored = found if found is not None and topology.is_from_backup(found.owner) else None
     send = partial(_call_apply_user, topology, resource, vhost, restored)
     stored, trusted = "" if is_bound else secret.password, secret.ca
-    owner = topology.build_owner(resource.owner, resource.on_delete)
+    owner = topology.build_owner(resource)
     is_current = found is not None and found.owner == owner and found.password_version == secret.version
     if (stored or is_bound) and resource.was_applied and (drift or not is_current):
         send(stored, secret.version)
@@ -162,9 +162,11 @@ def apply_user(
         enable_restored_user(topology, restored, secret.version)
         _call_apply_user(topology, resource, vhost, None, password, secret.version)
     privileges = apply_privileges(topology, resource, listed or pb.User(name=name), outcome)
-    if found is not None and found.owner.name != resource.owner and not resource.was_applied:
+    if found is not None and _is_of_another_resource(found, resource) and not resource.was_applied:
         outcome.events.append(("Normal", "Adopted", f"Adopted the existing user {name}"))
         outcome.adoption += [*elsewhere, *_describe_permission_drift(topology, found, resource), *privileges]
+        if found.password_version and not (stored or is_bound or spec.password_from):
+            outcome.adoption.append(f"user {name} has a new password, because its Secret was missing; restart its pods")
     if stored and password != stored:
         outcome.events.append(("Normal", "PasswordRotated", f"The Secret {secret.name} has a new password"))
     outcome.events += _ca_replaced_events(secret, trusted, listeners.ca)
@@ -176,6 +178,12 @@ def apply_user(
     _fill_status(user, secret, outcome)
     if DISABLED in (*user.roles, *(found or user).roles):
         raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
+
+
+def _is_of_another_resource(user: pb.User, resource: Resource) -> bool:
+    """Return whether a user has no owner, another one, or an earlier resource of the same name."""
+    created = read_owner_data(user.owner).get("created", resource.created)
+    return (user.owner.name, created) != (resource.owner, resource.created)
 
 
 def create_user_without_secret(api: KubernetesApi, topology: Topology, resource: Resource) -> None:
@@ -207,7 +215,7 @@ def _call_apply_user(
     """
     name, request = resource.target, _build_request(resource, _permissions_in_spec(resource))
     before = topology.users.get(name, pb.User())
-    request.owner.CopyFrom(topology.build_owner(resource.owner, resource.on_delete))
+    request.owner.CopyFrom(topology.build_owner(resource))
     request.expected_owner, request.password, request.password_version = before.owner.name, password, version
     request.identities.extend(_list_identities(resource))
     if restored is not None:  # Its password may have been revoked since the backup.

@@ -180,6 +180,12 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - ''
+  resources:
+  - namespaces
+  verbs:
+  - get
+- apiGroups:
   - policy
   resources:
   - poddisruptionbudgets
@@ -227,6 +233,30 @@ rules:
   - create
   - patch
   - delete
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.11.0
+  name: release-crds-sybline-system
+rules:
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - syblinequeues.sybline.io
+  - syblineusers.sybline.io
+  - syblinevhosts.sybline.io
+  - syblineexchanges.sybline.io
+  - syblinebindings.sybline.io
+  - syblinepolicies.sybline.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - get
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -465,6 +495,24 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: release
+subjects:
+- kind: ServiceAccount
+  name: release
+  namespace: sybline-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  labels:
+    app.kubernetes.io/instance: release
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: sybline-operator
+    app.kubernetes.io/version: 0.11.0
+  name: release-crds-sybline-system
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: release-crds-sybline-system
 subjects:
 - kind: ServiceAccount
   name: release

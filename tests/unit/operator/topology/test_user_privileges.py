@@ -47,7 +47,7 @@ async def test_privilege_escalation_is_reverted_and_reported(world: World, case:
     assert (world.reason(path) == "Applied") == (case not in edits)
 
 
-@pytest.mark.parametrize("case", ["seen", "unseen", "recreated", "failing rival", "namespace forbidden"])
+@pytest.mark.parametrize("case", ["seen", "unseen", "recreated", "failing rival"])
 async def test_deleting_the_user_resource_deletes_the_broker_user_even_after_manual_changes(
     world: World, case: str
 ) -> None:
@@ -57,8 +57,6 @@ async def test_deleting_the_user_resource_deletes_the_broker_user_even_after_man
         await recreate(world)
     elif case == "failing rival":
         world.user("rival", username=USER, passwordFrom={"name": "missing"})
-    elif case == "namespace forbidden":  # The operator's Role went with the namespace.
-        world.kube.instead = lambda _, where: (403, {}) if "/namespaces/shop/" in where else None
     promote(world)
     world.delete(path, is_seen=case != "unseen")
     await world.settle()
