@@ -226,6 +226,10 @@ e2e-shop:  ## the Django shop through an upgrade, a deployment with a new period
 e2e-move:  ## a cluster moves to another namespace under a Celery load; LONG=1: a node dies with a backup's pod first
 	$(E2E) e2e-move-here
 
+e2e-uninstall: LONG = 1
+e2e-uninstall:  ## every row of docs/operations/uninstall.md under a Celery load; it deletes the CRDs; as e2e-crash
+	$(E2E) e2e-uninstall-here
+
 e2e-api:  ## the tests on a Kubernetes API server
 	$(E2E) e2e-api-here
 
@@ -254,6 +258,9 @@ e2e-move-here:
 SCENARIO_OPTIONS = --image $(or $(SYBLINE_E2E_IMAGE),sybline:$(TAG)) $(if $(ONLY),--only '$(ONLY)')
 e2e-tenants-here:
 	$(BIN)/python -m tests.e2e.tenants $(SCENARIO_OPTIONS)
+
+e2e-uninstall-here:
+	$(BIN)/python -m tests.e2e.scenarios.uninstall $(SCENARIO_OPTIONS)
 
 e2e-operations-here:
 	$(BIN)/python -m tests.e2e.operations $(SCENARIO_OPTIONS)

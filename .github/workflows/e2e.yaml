@@ -87,7 +87,7 @@ jobs:
             while read -r pods node; do sudo ip route replace "$pods" via "$node"; done
       # KEEP, because the routes would not fit the nodes of a new cluster.
       - if: matrix.suite == 'crash'
-        run: make test SUITE="e2e-crash e2e-tenants e2e-operations" KEEP=1
+        run: make test SUITE="e2e-crash e2e-tenants e2e-operations e2e-uninstall" KEEP=1
       - if: matrix.suite == 'workers'
         run: make test SUITE="e2e-workers e2e-shop" KEEP=1
       - name: Show the report
