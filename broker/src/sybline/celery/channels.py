@@ -67,8 +67,9 @@ def publish_confirmed(channel: Any, send: Callable[[], object]) -> bool:
     try:
         for _ in range(2):
             send()
-            if (route := returned.pop("NO_ROUTE", None)) is None:
+            if "NO_ROUTE" not in returned:
                 return extensions.DUPLICATE_TEXT in returned
+            route = returned.pop("NO_ROUTE")
             client.declared_entities.clear()  # The queue may have been deleted since its declaration.
     finally:
         handlers.discard(on_return)
