@@ -297,7 +297,7 @@ def queue_labels(name: str, vhost: str) -> str:
 def _render_budgets(rows: _Rows, others: list[QueueStats]) -> Iterator[str]:
     """Render what the queues use of the limits of unique keys and error texts, without the series that are 0."""
     families: tuple[tuple[Family, Callable[[QueueStats], float], Callable[[list[float]], float]], ...] = (
-        (_UNIQUE_KEYS_FILL, lambda queue: queue.unique_keys / limits.UNIQUE_KEYS_MAX, max),
+        (_UNIQUE_KEYS_FILL, lambda queue: queue.unique_keys / queue.unique_keys_max, max),
         (_SUSPECTS, lambda queue: queue.suspects, sum),
         (_ERROR_BYTES, lambda queue: queue.error_text_bytes, sum),
         (_TRIMMED_ERRORS, lambda queue: queue.trimmed_error_texts, sum),

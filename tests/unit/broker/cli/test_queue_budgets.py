@@ -3,13 +3,12 @@
 import pytest
 
 from sybline import limits
-from sybline.api.admin import queues
 from tests.support.python_client import connect
 
 
 @pytest.mark.slow
 async def test_many_unique_keys_are_reported_with_the_remedy_that_frees_them(api, typed, monkeypatch):
-    monkeypatch.setattr(queues, "UNIQUE_KEYS_MAX", 5)
+    monkeypatch.setattr(limits, "UNIQUE_KEYS_MAX", 5)
     await typed("queues create q --unique-for 24h")
     async with connect(api) as broker:
         for key in "abcd":
@@ -21,7 +20,7 @@ async def test_many_unique_keys_are_reported_with_the_remedy_that_frees_them(api
 
 
 async def test_many_keys_of_messages_with_their_own_rule_are_reported(api, typed, monkeypatch):
-    monkeypatch.setattr(queues, "UNIQUE_KEYS_MAX", 1)
+    monkeypatch.setattr(limits, "UNIQUE_KEYS_MAX", 1)
     async with connect(api) as broker:
         await broker.create_queue("q")
         await broker.publish("q", b"job", unique_key="k", unique_until="ack")

@@ -65,6 +65,7 @@ def test_timed_unique_keys_of_all_queues_share_a_limit_that_spares_other_publish
 
     assert [type(send("hog", key)) for key in "abcd"] == [Enqueued] * 4
     assert_full(send("hog", "e"), tables.TIMED_UNIQUE_KEYS)
+    assert log.stats("hog").unique_keys_max == 4
     assert send("hog", "a").keys[0].refused.reason is Reason.DUPLICATE
     assert [type(each) for each in (log.send("hog"), send("until", "a"), send("small", "a"))] == [Enqueued] * 3
     assert_full(send("small", "b"), tables.TIMED_UNIQUE_KEYS)

@@ -17,7 +17,7 @@ from sybline.api.admin.paging import paginate_names
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
 from sybline.conventions.role_names import ROLE_PREFIX
-from sybline.limits import TTL_MS_MAX, UNIQUE_KEYS_MAX
+from sybline.limits import TTL_MS_MAX
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, pause_warnings, unit_warnings
 from sybline.service.call import Call
@@ -358,7 +358,7 @@ def queue_to_proto(
             "last_rejected_ms_ago": _ms_ago(stats.last_rejected_ms, age_ms),
             "last_vhost_full_ms_ago": _ms_ago(stats.last_vhost_full_ms, age_ms) or None,
             "unique_keys": stats.unique_keys if stats.has_unique_jobs else None,
-            "max_unique_keys": UNIQUE_KEYS_MAX if stats.has_unique_jobs else None,
+            "max_unique_keys": stats.unique_keys_max if stats.has_unique_jobs else None,
             "error_text_bytes": stats.error_text_bytes or None,
         },
         totals={

@@ -110,6 +110,14 @@ def count_free_keys(queue: Queue) -> int:
     return limits.UNIQUE_KEYS_MAX - (0 if queue.unique is None else queue.unique.count)
 
 
+def count_possible_keys(state: State, queue: Queue) -> int:
+    """Return the limit of a queue's keys as of now, without the reserve. It is only for display."""
+    if queue.unique is None or not queue.unique.timed_count:
+        return limits.UNIQUE_KEYS_MAX
+    free = state.rows_max(TIMED_UNIQUE_KEYS) - state.queue_rows.total(TIMED_UNIQUE_KEYS)
+    return min(limits.UNIQUE_KEYS_MAX, queue.unique.count + max(0, free))
+
+
 def check_window(state: State, queue: Queue, rule: UniqueRule) -> Rejected | None:
     """Return a rejection if a publish would take its key for a time, and such keys have used up their memory (Z-9)."""
     for_ms = queue.options.unique_for_ms if rule.for_ms is None else rule.for_ms

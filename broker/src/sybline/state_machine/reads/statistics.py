@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sybline import limits
 from sybline.queue_options.job_limits import JobLimits
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.declared.queue_definition import QueueDefinition
@@ -15,7 +16,7 @@ from sybline.state_machine.queues.queue import Queue, QueueCounters
 from sybline.state_machine.queues.structures.group_limits import GroupLimits
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.queues.structures.throttle import Throttle
-from sybline.state_machine.queues.uniqueness import DUPLICATE
+from sybline.state_machine.queues.uniqueness import DUPLICATE, count_possible_keys
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST, QueueKey, queue_key
@@ -87,6 +88,7 @@ class QueueStats(Struct, frozen=True):
     expiring: int = 0  # The messages that have a TTL.
     oldest_due_ms: int | None = None  # When the oldest message that awaits its first delivery became ready.
     unique_keys: int = 0  # Those that are taken.
+    unique_keys_max: int = limits.UNIQUE_KEYS_MAX  # It is lower if timed keys have little memory left.
     groups: GroupStats = GroupStats()
     error_text_bytes: int = 0  # Its part of ALL_ERRORS_BYTES_MAX.
     trimmed_error_texts: int = 0  # Those that were shortened or dropped for that budget.
@@ -222,6 +224,7 @@ def _stats(state: State, queue: Queue) -> QueueStats:
         suspects=0 if queue.suspects is None else queue.suspects.limited.messages,
         is_held_by_suspects=isolation.is_holding_back(state, queue),
         unique_keys=0 if queue.unique is None else queue.unique.count,
+        unique_keys_max=count_possible_keys(state, queue),
         error_text_bytes=0 if queue.errors is None else queue.errors.memory_bytes,
         trimmed_error_texts=queue.errors.trimming.texts if queue.errors and queue.errors.trimming else 0,
         excluded_bytes=queue.excluded_bytes,

@@ -1,7 +1,8 @@
 """Idempotency keys are stored by their hashes, in little memory that returns to the system (P-8)."""
 
-import gc
 import random
+import subprocess
+import sys
 
 import pytest
 
@@ -9,10 +10,9 @@ from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.commands import RaiseVersion
 from sybline.state_machine.dedup import hashed_keys
-from sybline.state_machine.dedup.idempotency import IdempotencyKeys
 from sybline.state_machine.replies import Enqueued, Reason
-from sybline.util.process import anonymous_bytes
 from tests.support.replicas import Replicas, batch, reason_of
+from tests.support.waiting import HANG_S
 
 WINDOW_MS = limits.IDEMPOTENCY_WINDOW_MS
 
@@ -53,15 +53,24 @@ def test_keys_from_before_the_upgrade_deduplicate_until_they_expire():
     assert log.machine.table_sizes()["idempotency keys"][0] == 0
 
 
+PROGRAM = """
+from sybline.state_machine.dedup.idempotency import IdempotencyKeys
+from sybline.util.process import anonymous_bytes
+
+keys, count = IdempotencyKeys(), 150_000
+keys.are_hashed = True
+before = anonymous_bytes()
+for number in range(count):
+    keys.store("user", str(number).zfill(128), bytes(32), number, 0)
+print((anonymous_bytes() - before) / count)
+keys.expire(10**9, count)
+print((anonymous_bytes() - before) / count)
+"""
+
+
 @pytest.mark.slow
 def test_longest_keys_take_at_most_60_bytes_each_and_their_memory_returns():
-    keys, count = IdempotencyKeys(), 150_000
-    keys.are_hashed = True
-    gc.collect()
-    before = anonymous_bytes()
-    for number in range(count):
-        keys.store("user", str(number).zfill(limits.IDEMPOTENCY_KEY_BYTES_MAX), bytes(32), number, 0)
-    full = anonymous_bytes()
-    assert full - before <= 60 * count
-    assert keys.expire(WINDOW_MS, count) == count
-    assert full - anonymous_bytes() >= 48 * count
+    """It needs a process of its own, because the threads of other tests allocate too."""
+    full, expired = map(float, subprocess.check_output([sys.executable, "-c", PROGRAM], timeout=HANG_S).split())
+    assert full <= 60
+    assert expired <= 3
