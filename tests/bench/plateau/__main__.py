@@ -1,7 +1,8 @@
 """`make bench ONLY=plateau`: the memory of three members while all their caches and tables are filled.
 
 Each round replaces contents, and writes enough log for a compaction. The leader serves all clients, so it is the worst
-case. The run fails if a table is not filled, the memory still grows, or a member raises an alarm.
+case. The run fails if a table is not filled, the memory still grows, or a member raises an alarm or
+could not clear one.
 """
 
 import argparse
@@ -15,7 +16,7 @@ from typing import Final, NamedTuple
 
 import sybline
 from sybline import limits
-from tests.bench.plateau import declarations, messages, probe, residents, visitors
+from tests.bench.plateau import declarations, keyed, messages, probe, residents, visitors
 from tests.bench.plateau.levels import Levels
 from tests.support.client import Client
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster, Member
@@ -48,17 +49,20 @@ def list_unfilled(levels: Levels) -> list[str]:
     return [f"{name} {share:.0%}" for name, share in shares.items() if share < FULL_SHARE]
 
 
-def judge(cluster: Cluster, rounds: list[Round]) -> list[str]:
+def judge(cluster: Cluster, rounds: list[Round], limit_mib: int) -> list[str]:
     judged, findings = rounds[WARM_UP_ROUNDS:], []
     if 2 * sum(bool(each.unfilled) for each in judged) > len(judged):  # Rows may expire just after a round's refill.
         findings.append("in most rounds, a table was not filled")
     if (compactions := judged[-1].compactions - judged[0].compactions) < COMPACTIONS_MIN:
         findings.append(f"only {compactions} compactions")
+    clears_mib = limit_mib * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT * limits.MEMORY_RECOVERED_FACTOR
     for member, used in zip(
         cluster.members.values(), zip(*(each.used_mib for each in judged), strict=True), strict=True
     ):
         if (growth := max(used[len(used) // 2 :]) - max(used[: len(used) // 2])) > GROWTH_MIB_MAX:
             findings.append(f"member {member.id} grew by {growth:.1f} MiB")
+        if max(used) >= clears_mib:
+            findings.append(f"member {member.id} used {max(used):.1f} MiB, and an alarm clears at {clears_mib:.1f}")
         if "resource_short" in member.log_text():
             findings.append(f"member {member.id} raised an alarm")
     return findings
@@ -76,6 +80,7 @@ async def fill(
         await load.declare()
         await guests.declare()
         await residents.move_in(member, broker, stack)
+        await enter(keyed.running(member.address))
         tasks = await enter(asyncio.TaskGroup())
         for queue in messages.CONSUMED:
             stack.callback(tasks.create_task(load.consume(queue)).cancel)
@@ -103,7 +108,7 @@ async def measure(cluster: Cluster, issuer: Issuer, limit_mib: int, round_count:
     watching = asyncio.create_task(probe.watch_peaks(cluster, peaks_mib))
 
     async def report(levels: Levels) -> None:
-        used_mib, unfilled = [probe.measure_mib(each) for each in members], list_unfilled(levels)
+        used_mib, unfilled = await asyncio.gather(*map(probe.measure_lasting_mib, members)), list_unfilled(levels)
         metrics = await cluster.metrics(leader)
         counts = int(metrics["sybline_checkpoint_seconds_count"]), int(metrics["sybline_log_rewrites_total"])
         rounds.append(Round(used_mib, unfilled, min(counts)))
@@ -112,7 +117,7 @@ async def measure(cluster: Cluster, issuer: Issuer, limit_mib: int, round_count:
 
     await fill(cluster[leader], issuer, limit_mib, round_count, report)
     watching.cancel()
-    return judge(cluster, rounds)
+    return judge(cluster, rounds, limit_mib)
 
 
 def start_redis(folder: Path, stack: contextlib.ExitStack) -> dict[str, str]:
@@ -141,7 +146,10 @@ def main() -> int:
         except BaseException:  # The logs are deleted with the folder.
             print(cluster.log_tails())
             raise
-    print("\n" + ("\n".join(findings) or "All tables were filled, the memory was flat, and no alarm was raised."))
+    print(
+        "\n"
+        + ("\n".join(findings) or "All tables were filled, the memory was flat, and no alarm was raised or could last.")
+    )
     return bool(findings)
 
 

@@ -60,7 +60,8 @@ class Caches:
 
         def cache_principal(name: str) -> None:
             split_principal(name)
-            _replace_oldest(state.accounts._scopes, limits.CACHED_PRINCIPALS_MAX, name, name[:12])
+            # A full cache would be emptied by the next keyed publish.
+            _replace_oldest(state.accounts._scopes, limits.CACHED_PRINCIPALS_MAX - 8, name, name[:12])
 
         def verify_password(name: str) -> None:
             _replace_oldest(context.hasher._verified, passwords._VERIFIED_MAX, name.encode())

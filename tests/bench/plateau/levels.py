@@ -24,8 +24,8 @@ def measure_levels(services: Any, tail: Any) -> Levels:
     state = context.machine()._state
     levels = {
         "producers": (len(state.producers), limits.PRODUCERS_MAX),
-        "idempotency keys": (len(state.idempotency.rows), limits.IDEMPOTENCY_KEYS_MAX),
-        "remembered acks": (sum(len(each.starts) for each in state.retries.rows.values()), limits.RETRY_IDS_MAX),
+        "idempotency keys": (len(state.idempotency), limits.IDEMPOTENCY_KEYS_MAX),
+        "remembered acks": (sum(len(each.scopes) for each in state.retries.rows.values()), limits.RETRY_IDS_MAX),
         "sessions": (len(state.sessions), limits.SESSIONS_MAX),
         "ends of connections": (len(state.sessions.end_reasons), sessions._END_REASONS_MAX),
         "log tail": (tail.bytes, tail._bytes_max),

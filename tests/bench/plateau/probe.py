@@ -17,12 +17,15 @@ from tests.support.memory_limit import memory_group, program_in
 from tests.support.waiting import wait_until
 
 _REPORT_S: Final = 120.0
+_HASH_S: Final = 2.0
 
 
 def limit_memory(member: Member, limit_bytes: int, groups: contextlib.ExitStack) -> str:
     """Give a member a cgroup, or else only the watermark of that limit, and return which."""
     member.program = script = member.directory / f"filled-{member.id}"
-    command = f'"{sys.executable}" -m {program.__name__} "{member.directory}" {limit_bytes}'
+    # As in `sybline serve`, structlog must not load rich.
+    start = f"import runpy, sys; sys.modules['rich'] = None; runpy.run_module('{program.__name__}', None, '__main__')"
+    command = f'"{sys.executable}" -c "{start}" "{member.directory}" {limit_bytes}'
     script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
     script.chmod(0o755)
     if group := groups.enter_context(memory_group(str(member.id), limit_bytes)):
@@ -35,6 +38,13 @@ def measure_mib(member: Member) -> float:
     assert member.process is not None
     (used_kib,) = re.findall(r"RssAnon:\s+(\d+) kB", Path(f"/proc/{member.process.pid}/status").read_text())
     return int(used_kib) / limits.KIB
+
+
+async def measure_lasting_mib(member: Member) -> float:
+    """Like `measure_mib`, without a password check, which a client's new login may begin at any time."""
+    first = measure_mib(member)
+    await asyncio.sleep(_HASH_S)
+    return min(first, measure_mib(member))
 
 
 async def watch_peaks(cluster: Cluster, peaks_mib: dict[int, float]) -> None:

@@ -10,7 +10,7 @@ from tests.bench.plateau.messages import build_job
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Member
 
 IDLE_QUEUES: Final = tuple(f"idle-{number}" for number in range(100))
-CONNECTIONS: Final = 10  # Each has one consumer. With 100, the leader reaches the alarm of 256Mi now and then.
+CONNECTIONS: Final = 10  # Each has one consumer.
 GRPC_CONNECTIONS: Final = 2  # The others use AMQP.
 BACKLOG: Final = 10_000
 DEAD_LETTERS: Final = 1_000  # Each has an error text of its own.

@@ -1,4 +1,4 @@
-"""The clients that leave rows behind for some minutes: idempotency keys, acks, sessions, logouts, tokens and polls."""
+"""The clients that leave rows behind for some minutes: acks, sessions, logouts, tokens and polls."""
 
 import asyncio
 import secrets
@@ -8,6 +8,7 @@ from typing import Final
 import sybline
 from sybline.service.call import IN_LOG_KEY
 from sybline.v1 import mq_pb2
+from tests.bench.plateau import keyed
 from tests.bench.plateau.clients import repeat
 from tests.bench.plateau.levels import Levels
 from tests.bench.plateau.residents import IDLE_QUEUES
@@ -16,9 +17,9 @@ from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.issuer import Issuer
 from tests.support.refusals import refused
 
-# These tables follow the rate of calls, and their bounds do not fit into 256Mi. They are kept at the sizes of
-# about 33 messages and one login a second, with the default lifetime of tokens.
-HELD: Final = {"idempotency keys": 10_000, "remembered acks": 4_000, "sessions": 2_000, "logouts": 2_000}
+# These tables follow the rate of calls. Beside the keyed publishes, they are kept at the sizes of about 33 single acks
+# and one login a second, with the default lifetime of tokens.
+HELD: Final = {"idempotency keys": keyed.KEYS, "remembered acks": 4_000, "sessions": 2_000, "logouts": 2_000}
 _REPLACED_TOKENS: Final = 64
 _ACKS_PER_CALL: Final = 1_000
 _WRONG_PASSWORDS: Final = 6  # They take longer than the interval at which a member measures its memory.
@@ -31,13 +32,10 @@ class Visitors:
         self._client, self._broker, self._issuer = client, broker, issuer
 
     async def declare(self) -> None:
-        for name in ("keyed", "acked"):
-            await self._broker.create_queue(name, job_figures="never")
+        await self._broker.create_queue("acked", job_figures="never")
 
     async def top_up(self, levels: Levels) -> None:
         missing = {name: max(0, HELD.get(name, bound) - size) for name, (size, bound) in levels.items()}
-        await repeat(missing["idempotency keys"], self._publish_with_key)
-        await self._broker.purge("keyed")
         await self._ack(missing["remembered acks"])
         await repeat(missing["sessions"], partial(self._log_in, more=((IN_LOG_KEY, "true"),)))
         await repeat(missing.get("logouts", 0), partial(self._log_in_and_out, ADMIN_PASSWORD))
@@ -51,9 +49,6 @@ class Visitors:
                 await self._log_in(secrets.token_hex(8), "wrong")
 
         await asyncio.gather(*(fail() for _ in range(_WRONG_PASSWORDS)))
-
-    async def _publish_with_key(self) -> None:
-        await self._broker.publish("keyed", b"x", idempotency_key=secrets.token_hex(16))
 
     async def _ack(self, count: int) -> None:
         """Ack messages through the original API. Neighbours would share a row, so they are acked in separate calls."""

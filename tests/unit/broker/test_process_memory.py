@@ -19,6 +19,7 @@ def resident_mib():
 gc.disable()  # as `serve` does
 tune_memory()
 assert gc.isenabled()
+assert tune_memory.__annotate__ is None
 assert gc.get_threshold() == GC_THRESHOLDS
 assert gc.get_freeze_count() > 1_000
 before = resident_mib()

@@ -15,6 +15,8 @@ IDLE_BYTES: Final = 56 * limits.MIB  # The memory of an idle member, without its
 MAPPED_FILES_BYTES: Final = 32 * limits.MIB  # The resident code of the interpreter and its libraries.
 # The spare memory under a limit of 1 GiB. From here on, every buffer has its full size.
 FULL_SPARE_BYTES: Final = int(1024 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES
+# What the other caches and the tables take under a lasting load (docs/sizing.md). The maps get a part of the rest.
+_PLATEAU_BYTES: Final = 120 * limits.MIB
 _SPARE_BYTES_PER_HASH: Final = 2 * limits.PASSWORD_HASH_BYTES
 _UNREAD_BYTES_MIN: Final = 64 * limits.KIB  # The initial window of HTTP/2.
 _GRPC_SLICE_BYTES: Final = 64 * limits.KIB  # gRPC receives a large message in buffers of this size.
@@ -90,7 +92,7 @@ class MemoryBudget:
     @property
     def entry_map_bytes(self) -> int:
         """Return the memory for the maps through which scattered messages are read. Only such reads use it."""
-        return self._scale(limits.ENTRY_MAPS_BYTES_MAX, limits.MIB)
+        return self._scale(limits.ENTRY_MAPS_BYTES_MAX, limits.MIB, after_bytes=_PLATEAU_BYTES)
 
     @property
     def large_buffer_bytes(self) -> int:
@@ -102,5 +104,5 @@ class MemoryBudget:
         """Return how many passwords are hashed concurrently, as long as `MemoryRoom` has room for them."""
         return min(limits.PASSWORD_HASHES_AT_ONCE, max(1, self.spare_bytes // _SPARE_BYTES_PER_HASH))
 
-    def _scale(self, full: int, least: int) -> int:
-        return min(full, max(least, full * self.spare_bytes // FULL_SPARE_BYTES))
+    def _scale(self, full: int, least: int, *, after_bytes: int = 0) -> int:
+        return min(full, max(least, full * (self.spare_bytes - after_bytes) // (FULL_SPARE_BYTES - after_bytes)))

@@ -10,6 +10,7 @@ import gc
 import os
 import resource
 from pathlib import Path
+from types import FunctionType
 from typing import Final
 
 from sybline.util.operating_system import OPEN_FILES, highest_open_files_limit
@@ -61,11 +62,19 @@ _LIMIT_FILES: Final = ("memory.max", "memory.limit_in_bytes")  # of cgroups vers
 
 def tune_memory(large_buffer_bytes: int = LARGE_BUFFER_BYTES) -> None:
     """Freeze existing objects, raise the garbage collector's thresholds, and set malloc's mmap threshold."""
+    _drop_annotations()
     gc.collect()
     gc.freeze()
     gc.enable()
     gc.set_threshold(*GC_THRESHOLDS)
     set_mmap_threshold(large_buffer_bytes)
+
+
+def _drop_annotations() -> None:
+    """Free the code that would evaluate the type hints of our functions. It takes 5 MiB, and a member reads none."""
+    for each in gc.get_objects():
+        if type(each) is FunctionType and (each.__module__ or "").startswith("sybline."):
+            each.__annotate__ = None
 
 
 def collect_all_garbage() -> None:

@@ -16,7 +16,7 @@ Need: TypeAlias = tuple[Access, str]  # An expression, and the name that it must
 
 EVERYTHING: Final = ".*"
 NOTHING: Final = "^$"  # The empty expression means this too.
-_CACHED_RESULTS_MAX: Final = 8_192
+_CACHED_RESULTS_MAX: Final = 4_096
 _ENTRY_BYTES: Final = 64  # What an entry counts toward the limits beside its texts.
 # The default exchange of AMQP reaches every queue, so it also stands for Sybline's routing keys.
 _WRITE_DEFAULT: Final[Need] = ("write", BY_QUEUE_NAME)

@@ -17,7 +17,7 @@ from sybline.util.binary import NUMBERS, column_bytes, column_from_bytes
 
 NUMBER_BYTES: Final = array(NUMBERS).itemsize
 BLOCK_NUMBERS: Final = 1_024
-CACHED_BLOCKS: Final = 1_024  # 4 MiB
+CACHED_BLOCKS: Final = 256  # 1 MiB
 
 
 class OnDiskArray:
