@@ -357,7 +357,7 @@ class Model(Messages):
             return is_missing and (holder == consumer or is_older_id_of_same_consumer(holder, consumer))
 
         found = [(queue, each) for each in queue.parked if not each.avoids_until_ms and is_own(each, each.holder)]
-        for target, each in [(target, each) for target in self.queues.values() for each in target.messages]:
+        for target, each in [(q, m) for q in self.queues.values() for m in q.messages]:
             if (
                 each.state != LEASED
                 and each.deaths
