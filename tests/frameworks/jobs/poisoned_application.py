@@ -28,7 +28,7 @@ def work(job):
 
 
 def run_dramatiq(url, jobs):
-    broker = SyblineBroker(url=url)
+    broker = SyblineBroker(url=url, resume_grace=0)
     actor = dramatiq.actor(work, broker=broker, queue_name="q")
     other = dramatiq.actor(work, broker=broker, queue_name="long", actor_name="other")
     for _ in COUNTDOWNS if jobs else ():
@@ -44,7 +44,7 @@ def run_celery(url, jobs):
     if IS_PLAIN:
         app.conf.task_acks_late = True
     else:
-        setup(app)
+        setup(app, resume_grace=0)
     task = app.task(work)
     sender = Celery(broker=url, task_default_queue="q", set_as_current=False)
     for _ in COUNTDOWNS if jobs else ():

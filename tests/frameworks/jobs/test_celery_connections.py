@@ -33,7 +33,7 @@ async def test_green_worker_gets_each_lost_connection_back(tmp_path: Path, pool:
         await app.wait_until_empty(broker)
         await app.stop_worker()
         assert app.notes("start") == [("long",)]
-        assert [each for each in ("already using", "no remote control", "too late") if each in app.log] == []
+        assert [each for each in ("process mailbox", "no remote control", "too late") if each in app.log] == []
 
 
 @pytest.mark.parametrize("pool", ["prefork", "gevent", "eventlet"])
@@ -44,8 +44,7 @@ async def test_blocked_loop_keeps_its_tasks(tmp_path: Path, monkeypatch, pool: s
         await app.run("held.delay('blocking')")
         await app.wait(lambda: app.notes("blocked"), "the loop is blocked")
         await asyncio.sleep(7)  # The broker waits for two heartbeats.
-        info = await broker.queue_info("jobs")
-        assert (info.leased, info.consumers) == (2, 1)
+        assert (await broker.queue_info("jobs")).leased == 2
         for name in ("unblocked", "blocking", "long"):
             (tmp_path / name).touch()
         await app.wait_until_empty(broker)

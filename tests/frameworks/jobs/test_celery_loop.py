@@ -22,8 +22,10 @@ async def test_only_the_result_waits_for_a_key_to_be_freed(tmp_path: Path, pool,
     async with serving_jobs(tmp_path, "slow_calls_app") as (app, broker, _):
         await app.run(f"[send(each) for each in {fates}]; app.control.revoke('revoked')")
         app.start_worker(*WORKER.split(), pool)
-        await app.wait(lambda: len(app.notes("call")) == len(fates), "the keys are being freed")
-        meanwhile = "assert list_active() <= {'raising'}; other.delay().get(30, interval=0.05)"
+        calls = 1 + ("raising" in fates)  # The main process makes one at a time.
+        await app.wait(lambda: len(app.notes("call")) == calls, "the keys are being freed")
+        await app.wait(lambda: app.run("print(list_active() <= {'raising'} or '')"), "the other tasks have ended")
+        meanwhile = "other.delay().get(30, interval=0.05)"
         assert (await app.run(f"{meanwhile}; {states}")).split() == ["PENDING"] * len(fates)
         (tmp_path / "open").touch()
         await app.wait_until_empty(broker)

@@ -241,7 +241,7 @@ async def test_worker_does_not_fail_its_running_job_as_an_orphan(tmp_path: Path,
         assert (scene.app.notes("errback"), scene.starts["long"]) == ([], 1)
 
 
-@pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
+@pytest.mark.parametrize("kind", WORKERS)
 async def test_default_grace_lets_a_job_outlast_a_reset(tmp_path: Path, kind: str) -> None:
     async with working(tmp_path, kind) as scene:
         await scene.start_jobs("long")

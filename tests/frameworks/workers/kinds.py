@@ -72,7 +72,7 @@ def _celery(pool: str, settings: str) -> Kind:
     column = {"defaults": EARLY_ACKS, "tutorial": CELERY_AMQP, "setup": CELERY_SETUP}[settings]
     slots = 1 if pool == "solo" else 2
     worker = ("worker", "--pool", pool, "--concurrency", str(slots), "--hostname", name, "--loglevel", "INFO")
-    if pool == "gevent":  # As docs/celery.md advises.
+    if pool == "gevent" and settings != "setup":  # As docs/celery.md advises.
         worker += ("--without-heartbeat",)
     arguments = ("-m", "celery", "--app", f"{PROGRAMS}.celery_app", *worker)
     environment = {"WORKER_SETTINGS": settings, "C_FORCE_ROOT": "1"}

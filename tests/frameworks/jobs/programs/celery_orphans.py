@@ -12,7 +12,7 @@ from sybline.jobs import orphans
 
 orphans.POLL_S, chords._LEASE_S = 0.2, 1
 app = Celery(broker=os.environ["BROKER_URL"], backend=os.environ["RESULTS_URL"])
-sybline.celery.setup(app, queues={"jobs": {"max_attempts": 1}})
+sybline.celery.setup(app, queues={"jobs": {"max_attempts": 1}}, resume_grace=0)
 app.conf.update(task_default_queue="jobs", worker_lost_wait=0.1)
 
 

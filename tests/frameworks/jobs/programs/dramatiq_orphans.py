@@ -11,7 +11,7 @@ from sybline.dramatiq import SyblineBroker
 from sybline.jobs import orphans
 
 orphans.POLL_S = 0.2
-broker = SyblineBroker(url=os.environ["BROKER_URL"], queues={"jobs": {"max_attempts": 1}})
+broker = SyblineBroker(url=os.environ["BROKER_URL"], queues={"jobs": {"max_attempts": 1}}, resume_grace=0)
 broker.add_middleware(Results(backend=RedisBackend(url=os.environ["RESULTS_URL"])))
 dramatiq.set_broker(broker)
 

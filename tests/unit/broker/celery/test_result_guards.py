@@ -71,6 +71,16 @@ def test_incurable_errors_are_not_repeated_and_do_not_leave_the_tracer() -> None
     assert run(new_app(backend="cache+memory://"), fail, [ValueError()] * 2) == ("PENDING", 2)
 
 
+def test_check_for_an_earlier_success_waits_too() -> None:
+    app, task_id = new_app(backend="cache+memory://"), uuid()
+    app.conf.worker_deduplicate_successful_tasks = True
+    task = app.task(succeed, shared=False, bind=True)
+    request = {"id": task_id, "properties": {"priority": 0}, "delivery_info": {"redelivered": True}}
+    with patch.object(app.backend, "get", side_effect=[OSError("refused"), None, None]):
+        build_tracer(task.name, task, app=app)(task_id, (), {}, request)
+    assert app.AsyncResult(task_id).state == "SUCCESS"
+
+
 def test_call_outside_a_worker_raises() -> None:
     backend = new_app(backend="cache+memory://").backend
     with patch.object(backend, "set", side_effect=OSError("refused")), pytest.raises(OSError, match="refused"):

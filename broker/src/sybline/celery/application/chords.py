@@ -91,8 +91,10 @@ def sending_body_once(backend: Any, request: Any) -> Any:
 
 def _has_backend_failed(error: BaseException | None) -> bool:
     """A part's own error may be of the same class, but it has none of the client's frames."""
-    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error and error.__traceback__)]
-    return error is not None and any(each.startswith(_CLIENTS) for each in modules) and is_outage(error)
+    if error is None:
+        return False
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return any(each.startswith(_CLIENTS) for each in modules) and is_outage(error)
 
 
 def is_django_error(error: object) -> bool:

@@ -1,10 +1,10 @@
 """Moves a worker's waits for its result backend or its broker out of its loop, which would start no task meanwhile."""
 
-import contextvars
 import logging
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextvars import Context, ContextVar
 from time import monotonic, sleep
 from typing import Final, NamedTuple
 
@@ -13,6 +13,7 @@ from celery.worker import state
 _STALLED_S: Final = 1.0
 _STOP_S: Final = 3.0
 _POLL_S: Final = 0.02
+_serving: Final[ContextVar[object]] = ContextVar("serving", default=None)
 log = logging.getLogger(__name__)
 
 
@@ -30,7 +31,7 @@ class BackgroundCalls:
         self._calls: deque[_Call] = deque()  # The first is running. The prefetch bounds those with a message.
         self._changed = threading.Condition()
         self._is_closed = False
-        self._thread = threading.Thread(target=self._serve, name=name, daemon=True, context=contextvars.Context())
+        self._thread = threading.Thread(target=self._serve, name=name, daemon=True, context=Context())
 
     def __len__(self) -> int:
         return len(self._calls)
@@ -38,7 +39,7 @@ class BackgroundCalls:
     @property
     def is_current(self) -> bool:
         """Whether the caller is one of these calls."""
-        return threading.get_ident() == self._thread.ident
+        return _serving.get() is self
 
     @property
     def is_stalled(self) -> bool:
@@ -69,6 +70,7 @@ class BackgroundCalls:
             self._changed.notify()
 
     def _serve(self) -> None:
+        _serving.set(self)
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._calls or self._is_closed)

@@ -49,7 +49,7 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
 
         def tick() -> None:
             for on_done, claimed_s in tuple(unread.items()):
-                if monotonic() - claimed_s > _RELEASE_AFTER_S and unread.pop(on_done, None):
+                if monotonic() - claimed_s > _RELEASE_AFTER_S and unread.pop(on_done, None) is not None:
                     send(partial(on_done, is_stored=False))
             if not consumer.endings.is_stalled:
                 send(poll)

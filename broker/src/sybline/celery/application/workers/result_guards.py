@@ -2,6 +2,7 @@
 
 import logging
 import sys
+import traceback
 from collections.abc import Callable
 from contextlib import nullcontext
 from contextvars import ContextVar
@@ -14,6 +15,7 @@ from celery import states
 from celery._state import get_current_worker_task
 from celery.backends.base import DisabledBackend
 from celery.backends.cache import CacheBackend
+from celery.backends.rpc import RPCBackend
 
 from sybline.celery.application import chords
 from sybline.celery.application.workers.background import BackgroundCalls
@@ -76,6 +78,14 @@ def read_result(backend: Any, task_id: str) -> Any:
     return backend._get_task_meta_for(task_id) if can_read else {"status": states.PENDING}
 
 
+def _is_celerys_own_read(app: Any) -> bool:
+    """An error would fail the chord that Celery polls, or the redelivered task that it checks before its start."""
+    if (running := _running_request()) is not None:
+        return is_received(running) and running.get("task") == "celery.chord_unlock"
+    callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(sys._getframe()))
+    return bool(app.conf.worker_deduplicate_successful_tasks) and "trace_task" in callers
+
+
 def _outlast_in_job(call: Callable[[], Any], request: Any) -> Any:
     running = _running_request()
     waits = is_received(running) if _waits.get() is None else _waits.get()
@@ -93,16 +103,21 @@ class ResultGuard(chords.ChordCounting):
     """A mixin for a result backend. It repeats single calls, so that no callback or hook of a task runs twice."""
 
     app: Any
-    # Celery calls these while a task sends its retry, its callbacks or the next link of its chain.
-    on_task_call, apply_chord = _waiting_write("on_task_call"), _waiting_write("apply_chord")
+    # Celery calls these four while a task sends its retry, its callbacks or the next link of its chain.
+    apply_chord = _waiting_write("apply_chord")
     set_chord_size, add_to_chord = _waiting_write("set_chord_size"), _waiting_write("add_to_chord")
+
+    def on_task_call(self, *values: Any, **options: Any) -> Any:
+        call = partial(self._inherited.on_task_call, *values, **options)
+        # That of `rpc://` is part of the send, which has its own retries and deadline.
+        return call() if isinstance(self, RPCBackend) else _outlast_in_job(call, None)
 
     def _get_task_meta_for(self, task_id: str, *values: Any, **options: Any) -> Any:
         if not hasattr(self._inherited, "_get_task_meta_for"):
             return {"status": states.PENDING}
         read = partial(self._inherited._get_task_meta_for, task_id, *values, **options)
-        is_poll = getattr(_running_request(), "task", "") == "celery.chord_unlock"  # An error would fail its chord.
-        return outlast(read, task_id) if _waits.get() or (is_poll and _waits.get() is None) else read()
+        waits = _is_celerys_own_read(self.app) if _waits.get() is None else _waits.get()
+        return outlast(read, task_id) if waits else read()
 
     def _set_with_state(self, key: Any, value: Any, *values: Any) -> Any:
         outcome = self._inherited._set_with_state(key, value, *values)

@@ -101,7 +101,7 @@ def _patch_billiard() -> None:
 
 
 def _fire_if_due(handler: Any, fire: Callable[[Any, Any], None], is_soft: bool, job: Any) -> None:
-    request = getattr(job._timeout_callback, "__self__", None)
+    request: Any = getattr(job._timeout_callback, "__self__", None)
     if (clock := _read_clock(handler, job, request)) is None:
         fire(handler, job)
         return
