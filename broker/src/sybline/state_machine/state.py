@@ -28,7 +28,7 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.queue_page import PagedQueue
 from sybline.state_machine.queues.routing.route_cache import RouteCaches
 from sybline.state_machine.queues.structures.error_texts import ErrorMemory
-from sybline.state_machine.queues.structures.messages import SharedByteCounter
+from sybline.state_machine.queues.structures.messages import SECOND_MAX, SharedByteCounter
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
 from sybline.state_machine.settings.common_settings import CommonSettings
@@ -275,6 +275,14 @@ class State:
     def timer_ms(self) -> int:
         """Return the time that delays, backoff and TTLs use; see `calendar.py`."""
         return self.now_ms + self.calendar.timer_offset_ms
+
+    @property
+    def entered_s(self) -> int:
+        """Return the time that a message records when it enters a queue now, in seconds of log time."""
+        second = self.now_ms // 1000
+        if second < self.calendar.up_since_s and self.version >= versions.SECONDS_AFTER_DOWNTIME:
+            second += 1  # Rounded down, the time would lie before the downtime, and the message would seem that old.
+        return min(second, SECOND_MAX)
 
     def add_queue(self, vhost: int, name: str, declared: Declared, *, dead_letter_of: str) -> Queue:
         """Create a queue whose name is not in use."""

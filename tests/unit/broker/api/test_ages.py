@@ -19,11 +19,13 @@ async def test_only_what_began_before_a_downtime_is_older_by_it(api, client):
     api.log.apply(SetClock(0))
     api.clock.now_s += (1_100 - api.log.now_ms() % 1_000) / 1_000  # All of this happens within one second.
     await publish_frame(client, frame(1, b"before"))
-    await call("ConfigureQueue", options={"paused": True})
     api.clock.now_s += 0.1
     api.log.apply(SetClock(HOUR_MS))
     await publish_frame(client, frame(2, b"after"))
 
     assert [each.age_ms // HOUR_MS for each in (await call("PeekMessages")).messages] == [1, 0]
+    await call("ConfigureQueue", options={"paused": True})
+    api.clock.now_s += 0.1
+    api.log.apply(SetClock(3 * HOUR_MS))
     queue = (await call("GetQueue")).queue
-    assert (queue.counts.oldest_ms // HOUR_MS, queue.flow.paused_ms // HOUR_MS) == (1, 1)
+    assert (queue.counts.oldest_ms // HOUR_MS, queue.flow.paused_ms // HOUR_MS) == (3, 2)

@@ -227,6 +227,6 @@ def append_moved_message(
     for arrive in arrivals:
         arrive(state, target, key)
     if marks is UNMARKED and target.is_plain:
-        target.append_without_delivery_options(key, 1, size_bytes, state.now_ms)
+        target.append_without_delivery_options(key, 1, size_bytes, state.entered_s)
     else:
         overflow.store_and_drop_excess(state, target, MessageRange(key, 1, size_bytes, 0), None, marks)

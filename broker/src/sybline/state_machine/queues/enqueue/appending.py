@@ -231,7 +231,7 @@ class FastPathAppender:
             own_groups, groups = groups[:count], groups[count:]
             for queue in route.queues:
                 if queue.is_plain and is_unmarked:
-                    queue.append_without_delivery_options(position, count, size_bytes, state.now_ms, own_sizes)
+                    queue.append_without_delivery_options(position, count, size_bytes, state.entered_s, own_sizes)
                 else:
                     kept = measured if measured is marks or counts_all_headers(queue) else marks
                     span = MessageRange(position, count, size_bytes, 0)

@@ -20,7 +20,6 @@ from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures import group_slots
 from sybline.state_machine.queues.structures.key_table import Row
 from sybline.state_machine.queues.structures.marks import MessageAttributes
-from sybline.state_machine.queues.structures.messages import SECOND_MAX
 from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
@@ -46,7 +45,7 @@ def store_messages(
     if queue.history is not None and not due_ms:
         retention.append_to_stream(state, queue, span, own_sizes, marks.header_bytes)
         return
-    span.entered_s = _enqueue_time_s(state)
+    span.entered_s = state.entered_s
     options = queue.options
     # A queue without levels keeps the priority if the message may move on to a queue that has them.
     keeps_priority = marks.priority and (options.max_priority or options.routes_dead_letters or queue.dead_letter_of)
@@ -88,13 +87,6 @@ def store_delayed_fast_path(state: State, queue: Queue, rows: Sequence[tuple[int
     state.timers.schedules.arm(queue, min(dues_ms))
     queue.add_bytes(sum(map(mul, counts, sizes)))
     queue.last_key = keys[-1] + counts[-1] - 1
-
-
-def _enqueue_time_s(state: State) -> int:
-    second = state.now_ms // 1000
-    if second < state.calendar.up_since_s and state.version >= versions.SECONDS_AFTER_DOWNTIME:
-        second += 1  # Rounded down, the time would lie before the downtime, and the message would seem that old.
-    return min(second, SECOND_MAX)
 
 
 def enqueue_due_messages(state: State) -> None:
@@ -144,7 +136,7 @@ def release_early(state: State, queue: Queue, position: int) -> bool:
 
 def _append_due_messages(state: State, queue: Queue, key: int, rows: list[Row], *, has_marks: bool) -> None:
     """Append delayed messages that are now due to the queue's tail, with consecutive sort keys from `key` on."""
-    entered_s = _enqueue_time_s(state)
+    entered_s = state.entered_s
     for is_separate, same in groupby(rows, lambda row: has_marks or row[3] >= OWN_SIZES):
         if is_separate:
             for row in same:

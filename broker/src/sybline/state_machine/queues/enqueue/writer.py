@@ -131,7 +131,7 @@ class PublishWriter:
         state, position, number = self._state, self._position, run.key_number
         queue.counters.published += taken
         if queue.is_plain and options is NO_DELIVERY_OPTIONS and not header_bytes:
-            queue.append_without_delivery_options(position, taken, run.size_bytes, state.now_ms, sizes)
+            queue.append_without_delivery_options(position, taken, run.size_bytes, state.entered_s, sizes)
             return
         command, routing_headers = self._destinations.command, self._destinations.headers
         routing_key: str | None = command.routing_keys[number]

@@ -299,13 +299,13 @@ class QueueMessages(Paged):
 
     # --- in ---
     def append_without_delivery_options(
-        self, key: int, messages: int, size_bytes: int, now_ms: int, own_sizes: "array[int] | None" = None
+        self, key: int, messages: int, size_bytes: int, entered_s: int, own_sizes: "array[int] | None" = None
     ) -> None:
         """Append messages without delivery options.
 
         With the OWN_SIZES bit in `size_bytes`, `own_sizes` has their sizes.
         """
-        self.fresh.append(key, messages, size_bytes, min(now_ms // 1000, SECOND_MAX))
+        self.fresh.append(key, messages, size_bytes, entered_s)
         self.account_for_added(key, messages, size_bytes, own_sizes)
 
     def account_for_added(self, key: int, messages: int, size_bytes: int, own_sizes: "array[int] | None") -> None:
