@@ -83,7 +83,7 @@ def store_messages(
 def store_delayed_fast_path(state: State, queue: Queue, rows: Sequence[tuple[int, int, int, int]]) -> None:
     """Like `store_messages`, for (key, count, due time, size) rows of messages whose only option is a delay."""
     keys, counts, dues_ms, sizes = zip(*rows, strict=True)
-    queue.ensure_attribute_tables().schedule.extend(keys, counts, dues_ms, sizes, (_enqueue_time_s(state),) * len(rows))
+    queue.ensure_attribute_tables().schedule.extend(keys, counts, dues_ms, sizes, (state.entered_s,) * len(rows))
     state.timers.schedules.arm(queue, min(dues_ms))
     queue.add_bytes(sum(map(mul, counts, sizes)))
     queue.last_key = keys[-1] + counts[-1] - 1
@@ -154,7 +154,7 @@ def _append_due_messages(state: State, queue: Queue, key: int, rows: list[Row], 
 def _store_due_range(state: State, queue: Queue, key: int, row: Row) -> None:
     position, messages, _, size_bytes, _ = row
     if queue.delays_for:  # They keep their sort keys, and so their TTLs, until a tick routes them.
-        removal.park(state, queue, MessageRange(position, messages, size_bytes, _enqueue_time_s(state)), DUE)
+        removal.park(state, queue, MessageRange(position, messages, size_bytes, state.entered_s), DUE)
         state.waits.set_awaited_events(queue.number, (*state.waits.awaited_events(queue.number), TICK))
         return
     own_sizes = queue.own_sizes.sizes_of(position, messages) if size_bytes >= OWN_SIZES else None
