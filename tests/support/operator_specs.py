@@ -5,6 +5,7 @@ from typing import Any
 
 from sybline.config import Settings, load_settings
 from sybline.v1 import exchanges_pb2 as pb
+from sybline.v1 import vhosts_pb2
 from sybline_operator.json_object import Json
 from sybline_operator.manifests import network, workload
 from sybline_operator.manifests.common import Wanted
@@ -12,6 +13,7 @@ from sybline_operator.manifests.configuration import CONFIG_KEY, config_map, set
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import KIND
 from sybline_operator.resource.definitions import build_crds
+from tests.support.api_server import HANG_S
 from tests.unit.operator.topology_world import World
 
 VERSION = build_crds()[KIND]["spec"]["versions"][0]
@@ -43,6 +45,7 @@ def member_settings(desired: Wanted, directory: Path) -> Settings:
     return load_settings(directory / CONFIG_KEY, secrets).settings
 
 
+USER = "shop.app"
 WHOLE = [{"namespace": "shop", "prefix": ""}]
 
 
@@ -66,3 +69,13 @@ def operator_metrics() -> Metrics:
     metrics.count_request("get", 200)
     metrics.count_request("get", 0)
     return metrics
+
+
+async def policies(world: World) -> list[str]:
+    return [each.name for each in (await world.call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())).policies]
+
+
+async def accepts(world: World, password: str) -> bool:
+    credential = world.machine.credential(USER).without_expired_previous(world.api.log.now_ms())
+    hashes = filter(None, (credential.password, credential.previous))
+    return any([await world.api.hasher.verify(password, each, deadline_s=HANG_S) for each in hashes])

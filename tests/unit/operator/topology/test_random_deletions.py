@@ -14,9 +14,7 @@ from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.names import KIND
 from sybline_operator.topology.resources import KINDS, Resource
-from tests.support.operator_specs import WHOLE, bindings
-from tests.unit.operator.topology.test_routing import policies
-from tests.unit.operator.topology.test_users import USER, accepts
+from tests.support.operator_specs import USER, WHOLE, accepts, bindings, policies
 from tests.unit.operator.topology_world import CLUSTER, KEY, World
 
 FIRST_SEED = int(os.environ.get("DELETIONS_SEED") or 0)

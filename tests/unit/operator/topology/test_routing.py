@@ -7,7 +7,7 @@ import pytest
 
 from sybline.v1 import accounts_pb2, queues_pb2, vhosts_pb2
 from sybline.v1 import exchanges_pb2 as pb
-from tests.support.operator_specs import WHOLE, bindings
+from tests.support.operator_specs import WHOLE, bindings, policies
 from tests.unit.operator.topology_world import World
 
 EVENTS, ORDERS = "shop.events", "shop.orders"
@@ -16,10 +16,6 @@ EVENTS, ORDERS = "shop.events", "shop.orders"
 async def exchange(world: World) -> pb.Exchange | None:
     listed = await world.call("Exchanges.ListExchanges", pb.ListExchangesRequest(prefix=EVENTS))
     return next(iter(listed.exchanges), None)
-
-
-async def policies(world: World) -> list[str]:
-    return [each.name for each in (await world.call("Vhosts.ListPolicies", vhosts_pb2.ListPoliciesRequest())).policies]
 
 
 async def test_topology_is_applied_in_one_pass_and_further_reconciles_write_nothing(world: World) -> None:

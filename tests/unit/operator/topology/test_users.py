@@ -17,15 +17,8 @@ from sybline.state_machine.commands import (
 from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.permissions.questions import AccessQuery
 from tests.support.api_server import HANG_S
+from tests.support.operator_specs import USER, accepts
 from tests.unit.operator.topology_world import World
-
-USER = "shop.app"
-
-
-async def accepts(world: World, password: str) -> bool:
-    credential = world.machine.credential(USER).without_expired_previous(world.api.log.now_ms())
-    hashes = filter(None, (credential.password, credential.previous))
-    return any([await world.api.hasher.verify(password, each, deadline_s=HANG_S) for each in hashes])
 
 
 async def test_user_gets_its_permissions_and_a_credentials_secret_with_the_labels_from_its_spec(world: World) -> None:
