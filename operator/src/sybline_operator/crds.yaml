@@ -467,10 +467,11 @@ spec:
                         minLength: 1
                         maxLength: 253
                   scopePermissions:
-                    description: Whether scopes give permissions. Otherwise only groups and bound users do. Defaults to false.
+                    description: Whether scopes give permissions, which also needs scopePrefix. By default, only groups and
+                      bound users do.
                     type: boolean
                   scopePrefix:
-                    description: Prefix of the scopes, or none. Defaults to the audience and a dot.
+                    description: Prefix of the scopes, such as the audience and a dot, or none.
                     type: string
                     maxLength: 512
                     pattern: ^[!-~]+$
