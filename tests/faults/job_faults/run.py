@@ -60,6 +60,7 @@ async def run_plan(plan: Plan, directory: Path, *, release: str, slack_s: float)
             for each in scene.cluster.members.values()
             if "amqp_drain_timed_out" in each.log_text()
         ]
+        violations += scene.list_false_warnings()
         history = scene.history()
         violations += check(history, periods, await scene.read_dead_letters(), slack_s)
     longest_s: dict[str, float] = {}

@@ -17,7 +17,7 @@ from sybline.addresses import format_amqp_url
 from sybline.v1 import queues_pb2, queues_pb2_grpc
 from tests.faults.chaos.alarms import add_settings_file
 from tests.faults.job_faults.checker import BLOCKED, DEADLINE_S, HURRIED, History, Note
-from tests.faults.job_faults.plan import Plan
+from tests.faults.job_faults.plan import ENDING_LEASES, Plan
 from tests.faults.job_faults.proxy import Breaker, BreakingProxy, RestartingProxy
 from tests.frameworks.comparison import environments
 from tests.support import releases
@@ -31,6 +31,9 @@ from tests.support.waiting import HANG_S
 QUEUES = ("default", "reports")
 _SLOTS = "5"  # For a worker's two long jobs, for copies of the other worker's, and for short jobs.
 _POLL_S = 0.5
+_REPEAT_WARNING = re.compile(
+    r".*(reconnected too late|may run again|cannot resume|already using this process mailbox).*"
+)
 
 
 class Scene:
@@ -187,6 +190,13 @@ class Scene:
         return [
             f"{each} ignores a ping" for each in self.pools if replies is not None and f"{each}@site" not in replies
         ]
+
+    def list_false_warnings(self) -> list[str]:
+        """Return a violation for each worker that warns of repeated jobs, although no fault has ended a lease."""
+        logs = {each: (self.directory / f"{each}.log").read_text() for each in self.pools}
+        found = {name: _REPEAT_WARNING.search(text) for name, text in logs.items()}
+        is_excused = set(ENDING_LEASES) & set(self.plan.faults)
+        return [f"{name} warns: {line[0]}" for name, line in found.items() if line and not is_excused]
 
     async def list_delivering_members(self) -> list[int]:
         """Return the members that have delivered an unacked task."""
