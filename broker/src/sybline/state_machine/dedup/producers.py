@@ -111,7 +111,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         """Remove a frame that was just recorded from the skipped ones, and make `newest` the newest number again."""
         row = self._get(name := _producer_key(user, frame.producer))
         assert row is not None
-        holes = []
+        holes: list[tuple[int, int]] = []
         for start, end in _holes(row):
             holes += (start, min(end, frame.after)), (max(start, frame.sequence), end)
         replies = [_hole(*each) for each in holes if each[0] < each[1]] + [each for each in row.refused if each[0]]

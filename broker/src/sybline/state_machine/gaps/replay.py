@@ -108,7 +108,7 @@ def restore_caller(state: State, command: AnyCommand) -> None:
     session = state.sessions.get(consumer)
     if session is None and check_session_limits(state, user) is None:
         session = state.sessions.open(user, consumer)
-    if session is not None and session.user == user:
+    if session is not None and session.user == user and session.login is None:  # A JWT's expiry is final.
         # The consumer id acts as a token, which no client can present.
         state.sessions.add_token(session, consumer, state.now_ms + limits.STREAM_SESSION_MS, state.now_ms)
 

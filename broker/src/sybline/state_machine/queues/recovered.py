@@ -58,7 +58,7 @@ def keep(state: State, vhost: Vhost, meant_for: str, position: int, size_bytes: 
     queue.moves.add(key, position, info, is_copy=queue.holds_position(position))
     if marks.priority or marks.group:
         queue.ensure_attribute_tables().marks.append(key, 1, 0, marks.priority, marks.group, None)
-    queue.append_without_delivery_options(key, 1, size_bytes, state.now_ms)
+    queue.append_without_delivery_options(key, 1, size_bytes, state.entered_s)
 
 
 def keep_removed(state: State, queue: Queue, which: MessageRange | Literal["unleased", "all"]) -> None:
