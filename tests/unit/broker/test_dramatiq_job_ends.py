@@ -132,7 +132,7 @@ def test_hanging_backend_neither_stops_the_consumer_nor_keeps_an_orphan() -> Non
     consumer.connection.add_callback_threadsafe = lambda call: (call(), is_done.set())
     leases = Mock(end_orphan=lambda *_: is_back.wait(HANG_S))
     declare, call_later = consumer.channel._impl.queue_declare, consumer.connection.call_later
-    orphans.OrphanPolls(consumer, leases).start()
+    orphans.OrphanPoller(consumer, leases).start()
     poll, [on_return] = call_later.call_args.args[1], consumer.channel.add_on_return_callback.call_args.args
     on_return(None, Mock(exchange="amq.sybline.orphans", routing_key="jobs", reply_text="7"), Mock(), b"")
     on_deadline = call_later.call_args.args[1]

@@ -31,8 +31,8 @@ from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import build_headers, delivered_headers, is_worker_consumer, remaining_age_ms
 from sybline.dramatiq.job_ends import JobEnd, job_end
 from sybline.dramatiq.middleware import JobMiddleware
-from sybline.dramatiq.orphans import OrphanPolls
-from sybline.dramatiq.publishing import Publish, current_publish, is_reusable, publishing, wrap_channel
+from sybline.dramatiq.orphans import OrphanPoller
+from sybline.dramatiq.publishing import OutgoingJob, current_publish, is_reusable, publishing, wrap_channel
 from sybline.dramatiq.resumable_consumer import ResumableConsumer
 from sybline.dramatiq.resuming import PikaResumingConnection, open_lease_channel
 from sybline.jobs.endings import Ending
@@ -161,7 +161,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     def _forget_connection(self) -> Any:
         """Have this thread's next call open another connection, and return the present one."""
-        state = vars(self.state)
+        state = self.state.__dict__
         self.channels.discard(state.pop("channel", None))
         self.connections.discard(connection := state.pop("connection", None))
         return connection
@@ -185,7 +185,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             del message.options["traceback"]
         key_ms = remaining_age_ms(self, message) if ttl_ms and self._stores_result(message) else None
         delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
-        publish = Publish(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
+        publish = OutgoingJob(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
         try:
             with publishing(publish), Send(self._send_timeout_s, continues_job=job_end.get() is not None) as send:
                 return self._send(message, send)
@@ -304,7 +304,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         if resumer.options.silence_s:
             watch.set_worker_limit(resumer.options.silence_s)
         if is_job_worker:
-            OrphanPolls(consumer, resumer.leases).start()
+            OrphanPoller(consumer, resumer.leases).start()
         resumer.on_reconnect(is_resumable=is_worker_consumer.get())
         if not is_worker_consumer.get():
             return ActorConsumer(consumer)

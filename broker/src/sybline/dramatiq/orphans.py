@@ -22,7 +22,7 @@ class WorkerLostError(Exception):
     """The stored exception of such a message."""
 
 
-class OrphanPolls:
+class OrphanPoller:
     """Polls on the channel of dramatiq's consumer, for as long as that is open. A further thread calls the backend."""
 
     def __init__(self, consumer: Any, leases: WorkerLeases) -> None:

@@ -18,7 +18,7 @@ from sybline.dramatiq.connections import watch_of
 
 
 @dataclass
-class Publish:
+class OutgoingJob:
     headers: dict[str, Any]
     delay_ms: int | None
     ttl_ms: int | None
@@ -38,11 +38,11 @@ class _ExplainedNackError(NackError):  # type: ignore[misc]  # pika is not check
     __str__ = __repr__
 
 
-current_publish: Final[ContextVar[Publish | None]] = ContextVar("publish", default=None)  # That of this thread.
+current_publish: Final[ContextVar[OutgoingJob | None]] = ContextVar("publish", default=None)  # That of this thread.
 
 
 @contextmanager
-def publishing(publish: Publish | None) -> Iterator[None]:
+def publishing(publish: OutgoingJob | None) -> Iterator[None]:
     """Make this the `current_publish` of a block."""
     token = current_publish.set(publish)
     try:
@@ -59,7 +59,7 @@ def wrap_channel(channel: Any) -> None:
 
 def is_reusable(channel: Any) -> bool:
     """Return whether the next confirm is that of the next publish. pika takes any, as after an interrupt or a fork."""
-    return vars(channel).get("sybline_idle_in") == os.getpid()
+    return bool(vars(channel).get("sybline_idle_in") == os.getpid())
 
 
 def _publish(channel: Any, basic_publish: Callable[..., None], **call: Any) -> None:
@@ -105,7 +105,7 @@ def _publish_with_headers(
         watch.on_response()
 
 
-def _add_headers(publish: Publish, properties: Any) -> None:
+def _add_headers(publish: OutgoingJob, properties: Any) -> None:
     headers = {**(properties.headers or {}), **publish.headers}
     if publish.key_expires_ms is not None:
         headers[UNIQUE_EXPIRES_HEADER] = publish.key_expires_ms

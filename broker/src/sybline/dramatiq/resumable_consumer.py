@@ -92,8 +92,8 @@ class ResumableConsumer(ActorConsumer):
         try:
             message = super()._receive()
         except StopIteration:  # The member has cancelled the consumer, because its queue was deleted.
-            for lease in self._leases.list_open():
-                lease.is_deleted |= lease.is_on(self._leased)
+            for each in self._leases.list_open():
+                each.is_deleted |= each.is_on(self._leased)
             raise
         if message is None:
             return None
