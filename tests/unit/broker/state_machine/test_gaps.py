@@ -86,6 +86,7 @@ def test_reader_does_not_advance_to_an_offset_that_may_have_shifted(monkeypatch)
     log.lose()
     log.publish("s", 2)
     assert log.apply(c.StoreOffset(*reader, 2)) == Done(changed=False)
+    assert log.apply(c.ResetReader(*reader[:-1], 3)) == Done()
 
 
 def test_lease_that_nobody_may_have_had_is_no_attempt(monkeypatch):

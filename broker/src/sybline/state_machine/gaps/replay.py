@@ -129,14 +129,26 @@ def _without_shifted_parts(state: State, command: AnyCommand) -> AnyCommand | No
             return None  # They name offsets or sort keys. A reader reads again, and members propose the others again.
         case commands.Ack():  # The id of a second dead letter with the same body depends on the moves before it.
             return structs.replace(command, ranges=tuple(each for each in command.ranges if each.position < COPY))
-        case commands.OpenReader(replaces=bytes()):
-            return structs.replace(command, offset=0)
+        case commands.OpenReader() | commands.ResetReader():
+            return _aim_at_stream(state, command)
         case commands.RecordJobRuns():
             streams = tuple(each if each < state.gaps.first_queue else 0 for each in command.streams)
             return structs.replace(command, streams=streams)
         case commands.Purge(queue=name) | commands.DeleteQueue(queue=name) if name.startswith(recovered.NAME):
             return None  # It was meant for the messages of an earlier recovery.
     return command
+
+
+def _aim_at_stream(state: State, command: commands.OpenReader | commands.ResetReader) -> AnyCommand:
+    """Return a reader's command with the number that its stream has now, and an offset that the stream has."""
+    if (stream := _find_queue(state, command.caller, command.queue)) is None or stream.history is None:
+        return command
+    is_takeover = isinstance(command, commands.OpenReader) and command.replaces is not None  # It stores an offset.
+    return structs.replace(
+        command,
+        number=command.number if command.number < state.gaps.first_queue else stream.number,
+        offset=0 if is_takeover else min(command.offset, stream.history.next_offset),
+    )
 
 
 def _delete_stand_in(state: State, command: commands.DeclareQueue) -> list[commands.Bind | commands.AddBinding]:

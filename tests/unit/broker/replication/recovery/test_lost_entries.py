@@ -14,6 +14,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.backup.expiring import load_state
+from sybline.cli.commands.lost_messages import _format_report
 from sybline.membership.configuration import encode_configuration, static_configuration
 from sybline.replication.calls import codec
 from sybline.replication.recovery.damaged_logs import preview_replay
@@ -29,6 +30,7 @@ from sybline.state_machine.queues import recovered
 from sybline.state_machine.replies import AckResult, Enqueued, Moved
 from sybline.state_machine.vhosts.names import queue_key
 from sybline.storage.journal import COMMAND, Entry, Journal, JournalOptions
+from sybline.v1.admin_pb2 import ListLostMessagesResponse, LostMessages
 from tests.simulation.disk import SimulatedDisk
 from tests.support.damaged_journal import flipped
 from tests.support.replicas import Replicas, batch, connect, frame, header_set, positions_of
@@ -179,7 +181,8 @@ def check_ledger(log: Clients, machine: StateMachine, lost: int) -> None:
     if isinstance(command, c.DeclareExchange | c.BootstrapAdmin):  # One copy is for all queues.
         owed = Counter(set(owed))
     assert not owed - kept, "confirmed messages are gone"
-    assert not {each for each in placed if log.acked.get(each, lost) != lost}, "acked messages are back"
+    if not isinstance(command, c.AssignRole):  # An ack without the permission must delete nothing.
+        assert not {each for each in placed if log.acked.get(each, lost) != lost}, "acked messages are back"
     bodies = {position // limits.BATCH_MESSAGES_MAX for *_, position in (*placed, *kept)}
     assert all(log.repeats[each] == lost for each in bodies & log.repeats.keys()), "duplicates are back"
     if isinstance(command, c.Enqueue | c.RaiseVersion | c.Tick | c.OpenSession):
@@ -206,6 +209,15 @@ def test_virtual_host_keeps_its_name_if_the_creation_of_an_earlier_one_is_lost()
     log = write_mixed_log(1, versions.KNOWN)
     lost = next(payload for payload, each in zip(log.log, log.commands, strict=True) if isinstance(each, c.PutVhost))
     assert recover(store(log), lost).vhost_names() == {0: "", 1: "recovered-1", 2: "second"}
+
+
+def test_lost_messages_reports_the_lost_entries_and_the_kept_messages() -> None:
+    kept = [LostMessages(vhost="a b", queue=recovered.NAME, messages=2)]
+    assert _format_report(ListLostMessagesResponse(lost_entries=1, kept=kept)).splitlines() == [
+        "a recovery has lost 1 of the log's entries; nothing shows which messages were there",
+        "it has kept 2 messages that it could not place; see: sybline queues peek amq.recovered --vhost 'a b'",
+        "no other message is known to be lost",
+    ]
 
 
 def test_interrupted_recovery_ends_the_replay_when_it_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
