@@ -27,6 +27,7 @@ from sybline.client.connections.access import CONNECT_S, Access, Certificates, l
 from sybline.client.connections.environment import PASSWORD_VARIABLE
 from sybline.client.connections.url import Url
 from sybline.conventions.identities import is_jwt
+from sybline.util.shell import flag_words, format_command
 from sybline.util.text import trim
 
 if TYPE_CHECKING:  # installed only with sybline[broker]
@@ -237,7 +238,8 @@ def _find_connection_defaults(
         profile = read_profile(name, os.environ)
         if profile is None:
             known = ", ".join(profiles.list_profiles(os.environ)) or "none"
-            raise UsageError(f"there is no saved login {name}: run `sybline login --profile {name}`; profiles: {known}")
+            command = format_command("sybline", "login", *flag_words("--profile", name))
+            raise UsageError(f"there is no saved login {name}: run `{command}`; profiles: {known}")
     elif not arguments.server:
         # Variables alone do not override a URL: the image sets one, and Kubernetes adds some for a Service "sybline".
         has_member_file = "SYBLINE_CONFIG" in os.environ or OPERATOR_CONFIG.exists()

@@ -16,6 +16,7 @@ from typing import Final
 
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
+from sybline.util.shell import flag_words, format_command
 from sybline.util.text import trim
 
 PROFILE_VARIABLE: Final = "SYB_PROFILE"
@@ -47,7 +48,7 @@ class Profile:
     @property
     def command(self) -> str:
         """Return the command that renews this login."""
-        return "sybline login" + ("" if self.name == DEFAULT_PROFILE else f" --profile {self.name}")
+        return format_command("sybline", "login", *flag_words("--profile", self.name) * (self.name != DEFAULT_PROFILE))
 
 
 def parse_profile_name(text: str) -> str:

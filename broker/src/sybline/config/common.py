@@ -20,6 +20,7 @@ from sybline.queue_options.setting_names import documented_setting_name
 from sybline.service.context import ClusterWideSetting, InvalidSetting, SettingSource
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.settings.common_settings import CommonSettings
+from sybline.util.shell import format_command
 
 log = structlog.get_logger(__name__)
 
@@ -166,11 +167,9 @@ def _setting_text(settings: Settings, name: str) -> str:
 def _describe_override(setting: ClusterWideSetting) -> str:
     name, here, there = documented_setting_name(setting.name), setting.own or "none", setting.value or "none"
     if setting.source is SettingSource.ADMINISTRATOR:
-        return (
-            f"{name}: {here} here, {there} in the cluster, set by an administrator; `sybline settings reset {name}` "
-            "applies the leader's configuration"
-        )
-    return (
-        f"{name}: {here} here, {there} in the cluster, as its leader has it; `sybline settings set "
-        f"{name}={setting.own}` sets it for all members"
-    )
+        command = format_command("sybline", "settings", "reset", name)
+        remedy = f"set by an administrator; `{command}` applies the leader's configuration"
+    else:
+        command = format_command("sybline", "settings", "set", f"{name}={setting.own}")
+        remedy = f"as its leader has it; `{command}` sets it for all members"
+    return f"{name}: {here} here, {there} in the cluster, {remedy}"

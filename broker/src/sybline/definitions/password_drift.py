@@ -17,6 +17,7 @@ from sybline.definitions.password_comparer import PasswordComparer
 from sybline.definitions.startup import DefinitionsFile
 from sybline.errors import SyblineError
 from sybline.state_machine.machine import StateMachine
+from sybline.util.shell import format_command, operand_words
 
 log = structlog.get_logger(__name__)
 
@@ -71,7 +72,9 @@ class PasswordDriftCheck:
                 if not is_same:
                     found.append(
                         f"user {user} has another password than in the definitions, which applies only when the user "
-                        f"is created; `sybline users set-password {user}` changes the password"
+                        "is created; "
+                        f"`{format_command('sybline', 'users', 'set-password', *operand_words(user))}` "
+                        "changes the password"
                     )
         self.differences = tuple(found)
 

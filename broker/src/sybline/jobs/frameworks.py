@@ -19,7 +19,7 @@ class Framework(NamedTuple):
     arguments: tuple[str, str] = ("argsrepr", "kwargsrepr")  # Headers that stand in for them, and may hide secrets.
     retry_bodies: tuple[bytes, ...] = ()  # Patterns of bodies with a retry, where %b stands for a positive counter.
     worker: str = ""  # The name of a worker's connections, if it has the process id.
-    stop: tuple[str, str] = ("", "")  # The command that stops the job with the id {}, and what its user must know.
+    stop: tuple[str, str] = ("", "")  # The command that stops a job, without its id, and what its user must know.
 
 
 CELERY: Final = Framework(
@@ -33,7 +33,7 @@ CELERY: Final = Framework(
         rb'\{"task": .*?%b[0-9]*, "eta": ',  # Celery's protocol 1.
     ),
     stop=(
-        "celery -A APP control terminate SIGKILL {}",
+        "celery -A APP control terminate SIGKILL",
         "APP is your application. This needs remote control and the prefork pool. The task does not run again.",
     ),
 )

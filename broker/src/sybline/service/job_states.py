@@ -1,6 +1,5 @@
 """Describes a stored message in a job's words: its state, its attempts, its time, and how to stop it."""
 
-from shlex import quote
 from typing import Final, TypeAlias
 
 from sybline.jobs.unknown_jobs import WAITED_HEADER
@@ -10,6 +9,7 @@ from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, D
 from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.queues.scanning import ScannedMessage
 from sybline.state_machine.queues.structures.states import BLOCKED, DELAYED, LEASED, PARKED, READY, RETAINED, SCHEDULED
+from sybline.util.shell import format_command
 
 WAITING, RUNNING, RETRYING, FAILED = "waiting", "running", "retrying", "failed"
 # The states that the message of a job can have, by the state of the job.
@@ -55,14 +55,14 @@ def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple
     job_id, (command, advice) = content.job_id(), content.framework().stop
     is_typable = job_id[:1].isalnum() and job_id.isprintable()
     if command and is_typable:
-        return command.format(quote(job_id)), advice
+        return format_command(*command.split(), job_id), advice
     delete = (
-        f"give `sybline jobs cancel` the flags --state running --job-id {quote(job_id)}"
+        f"give `sybline jobs cancel` the flags --state running --job-id {format_command(job_id)}"
         if is_typable
         else f"give `sybline queues purge` the flags --id {message_id} --unacked"
     )
     again = f"Its jobs then start again elsewhere. To prevent that for this one, first delete it: {delete}."
     if found := find_process(worker):
         pid, host = found
-        return f"kill -KILL {pid}", f"Run this on {host}. It stops the whole worker. {again}"
+        return format_command("kill", "-KILL", pid), f"Run this on {host}. It stops the whole worker. {again}"
     return "", f"Stop the worker's process, because ending its session stops no job. {again}"

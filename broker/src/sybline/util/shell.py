@@ -18,6 +18,11 @@ def flag_words(flag: str, value: object) -> list[str]:
     return [f"{flag}={text}"] if text.startswith("-") else [flag, text]
 
 
+def operand_words(name: str, *flags: str) -> list[str]:
+    """Return the last words of a command: a name and its flags. A name with a leading dash stays a name."""
+    return [*flags, "--", name] if name.startswith("-") else [name, *flags]
+
+
 def _quote(word: str) -> str:
     if escape_controls(word) == word:
         return shlex.quote(word)

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final
 
+from sybline.util.shell import format_command
 from sybline_operator import limits
 from sybline_operator.cluster.idempotent_apply import (
     apply_if_changed,
@@ -100,7 +101,8 @@ def _explain_unready(status: Json, pods: Iterable[Json], now: str) -> str:
         if trouble := why_pod_is_not_running(pod, console.COMPONENT):
             return f"{about['name']}: {trouble}"
         if seconds_between(readiness.get("lastTransitionTime") or about["creationTimestamp"], now) >= limits.START_S:
-            return f"{about['name']} is not ready: `kubectl describe pod {about['name']}` says why"
+            command = format_command("kubectl", "describe", "pod", about["name"])
+            return f"{about['name']} is not ready: `{command}` says why"
     return ""
 
 

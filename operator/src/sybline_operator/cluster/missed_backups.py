@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 
 from cronsim import CronSim, CronSimError
 
+from sybline.util.shell import format_command
 from sybline_operator import limits
 from sybline_operator.cluster.jobs import ObservedJob
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
@@ -112,4 +113,4 @@ def _why_no_job_was_created(api: KubernetesApi, names: Names) -> str:
         return f"the CronJob {name} is suspended"
     if event := last_event(api, names.namespace, found["metadata"]["uid"], "FailedCreate"):
         return f"Kubernetes rejects the Job: {event}"
-    return f"Kubernetes has created no Job; see `kubectl describe cronjob {name}`"
+    return f"Kubernetes has created no Job; see `{format_command('kubectl', 'describe', 'cronjob', name)}`"

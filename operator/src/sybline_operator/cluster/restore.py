@@ -8,6 +8,7 @@ step is derived from the existing objects, so the restore survives an operator c
 from collections.abc import Callable
 from typing import Final
 
+from sybline.util.shell import format_command
 from sybline_operator import limits
 from sybline_operator.cluster.idempotent_apply import is_rejection_or_webhook_failure
 from sybline_operator.cluster.jobs import observe_job
@@ -93,7 +94,8 @@ class Restore:
             api.delete(*_CLAIM, names.namespace, claim.name, uid=claim.uid)
             return Plan(waiting=f"deleting the incomplete {claim.name}, because the spec has changed")
         desired = restore_job(self._wanted, source, voters=majority(self._wanted.spec.replicas))
-        restoring = Plan(waiting=f"restoring the backup: kubectl logs job/{names.restore_job} shows the progress")
+        command = format_command("kubectl", "logs", f"job/{names.restore_job}")
+        restoring = Plan(waiting=f"restoring the backup: {command} shows the progress")
         found = api.get(*JOB, names.namespace, names.restore_job)
         if found is None:
             api.create(desired)

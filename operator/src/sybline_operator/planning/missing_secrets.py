@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from sybline.util.shell import format_command
 from sybline_operator.names import RESET_ADMIN_ANNOTATION, Names
 from sybline_operator.planning.decision import Plan
 from sybline_operator.planning.observation import ObservedCluster
@@ -40,7 +41,8 @@ def await_secrets(plan: Plan, missing: Sequence[str], seen: ObservedCluster, *, 
 
 def describe_reset(names: Names) -> str:
     """Return the advice for a lost administrator's password."""
-    command = f"kubectl annotate --overwrite syb {names.cluster} {RESET_ADMIN_ANNOTATION}=$(date +%s)"
+    command = format_command("kubectl", "annotate", "--overwrite", "syb", names.cluster, f"{RESET_ADMIN_ANNOTATION}=")
+    command += "$(date +%s)"
     return f"reset the password with `{command}`"
 
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from sybline.util.shell import format_command
 from sybline_operator import limits
 from sybline_operator.planning.losses import (
     max_tolerated_failures,
@@ -247,7 +248,7 @@ def _explain_missing_pod(ordinal: int, seen: ObservedCluster) -> ClusterProblem:
             )
         text = (
             "Kubernetes refuses to create the pod, for example because of a quota or a priority class that does not "
-            f"exist: the events of `kubectl describe statefulset {seen.names.stateful_set}` say why"
+            f"exist: the events of `{_kubectl('describe', 'statefulset', seen.names.stateful_set)}` say why"
         )
         return ClusterProblem(Refusal.POD_CANNOT_START, text)
     return ClusterProblem(DegradedReason.PODS_MISSING, "no pod")
@@ -309,7 +310,7 @@ def _explain_volume_affinity(pod: ObservedPod, seen: ObservedCluster) -> Cluster
             "that the selectors in spec.scheduling match only members"
         )
         return ClusterProblem(Refusal.POD_CANNOT_START, f"{text} ({pod.trouble})")
-    look = f"see `kubectl describe node {node}`" if node else "see `kubectl describe nodes`"
+    look = f"see `{_kubectl('describe', 'node', node)}`" if node else "see `kubectl describe nodes`"
     is_cordoned = "unschedulable" in pod.trouble
     if not is_cordoned and any(words in pod.trouble for words in _NODE_FULL):
         text = f"{there}, which may have no room for the pod: {look}, and keep the disk"
@@ -332,10 +333,11 @@ def _explain_cordoned_node(pod: ObservedPod, seen: ObservedCluster) -> str:
         # The node runs, so the disk is not lost.
         return (
             f"{there}; a drain of {node} cannot end, because {', '.join(others)} must serve there until {pod.name} "
-            f"does: run `kubectl uncordon {node}`, wait until all members serve, then move one of them as this status "
+            f"does: run `{_kubectl('uncordon', node)}`, wait until all members serve, then move one of them as this "
+            "status "
             "will say"
         )
-    return f"{there}: after a drain, run `kubectl uncordon {node}`; {_pvc_deletion_advice(pod, seen)}"
+    return f"{there}: after a drain, run `{_kubectl('uncordon', node)}`; {_pvc_deletion_advice(pod, seen)}"
 
 
 def _pvc_deletion_advice(pod: ObservedPod, seen: ObservedCluster, *, by_force: bool = False) -> str:
@@ -395,3 +397,7 @@ def _describe_health(member: ObservedMember) -> str:
     if not member.healthy:
         return "does not respond to the leader"
     return "" if member.caught_up else "lags"
+
+
+def _kubectl(*words: str) -> str:
+    return format_command("kubectl", *words)

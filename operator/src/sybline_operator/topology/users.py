@@ -8,6 +8,7 @@ from functools import partial
 from sybline.conventions.identities import KUBERNETES, service_account_subject
 from sybline.conventions.role_names import per_user_role_name
 from sybline.conventions.user_grants import ACTIONS, CELERY, CELERY_DIRECT, CELERY_EXTRAS, DRAMATIQ, expand_grants
+from sybline.util.shell import format_command, operand_words
 from sybline.v1 import accounts_pb2 as pb
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
@@ -177,7 +178,8 @@ def apply_user(
         found = topology.read_user(name, vhost) if vhost else user
     _fill_status(user, secret, outcome)
     if DISABLED in (*user.roles, *(found or user).roles):
-        raise NotReady(Reason.DISABLED, f"user {name} is disabled; `sybline users enable {name}` enables it")
+        command = format_command("sybline", "users", "enable", *operand_words(name))
+        raise NotReady(Reason.DISABLED, f"user {name} is disabled; `{command}` enables it")
 
 
 def _is_of_another_resource(user: pb.User, resource: Resource) -> bool:

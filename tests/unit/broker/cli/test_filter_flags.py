@@ -8,13 +8,14 @@ from typing import Any
 import pytest
 
 from sybline.cli.commands import queue_messages
-from sybline.cli.commands.filter_flags import format_filter
+from sybline.cli.commands.filter_flags import list_filter_flags
 from sybline.cli.main import build_parser
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.signals import StoppedBySignal
 from sybline.errors import OutcomeUnknown
 from sybline.service import scans
 from sybline.state_machine.commands import Purge
+from sybline.util.shell import format_command
 from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import Typed
 from tests.support.api_server import Api
@@ -190,7 +191,7 @@ async def test_purge_with_a_count_is_not_retried_after_a_lost_response(
 
 
 def test_echoed_filter_stays_on_one_line() -> None:
-    assert format_filter(pb.MessageFilter(group="it's\na")) == r" --group $'it\'s\na'"
+    assert format_command(*list_filter_flags(pb.MessageFilter(group="it's\na"))) == r"--group $'it\'s\na'"
 
 
 async def test_purge_that_leaves_unacked_matches_fails_and_says_so(api: Api, typed: Typed) -> None:

@@ -3,7 +3,6 @@
 import argparse
 import time
 from datetime import UTC, datetime
-from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, require_utf8
@@ -11,7 +10,7 @@ from sybline.client.job_views.filters import STATES
 from sybline.client.job_views.queues import JOB_STATES
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
-from sybline.util.text import escape_controls
+from sybline.util.shell import flag_words
 from sybline.v1 import queues_pb2 as pb
 
 # The API has other names for two states than the manual.
@@ -123,17 +122,10 @@ def list_conditions(wanted: pb.MessageFilter) -> set[str]:
     return {field.name for field, _ in wanted.ListFields()}
 
 
-def format_filter(wanted: pb.MessageFilter) -> str:
-    """Return a filter as flags for a shell, each after a space."""
+def list_filter_flags(wanted: pb.MessageFilter) -> list[str]:
+    """Return a filter as the words of a command."""
     flags = [(_flag(name), getattr(wanted, name)) for name in _TEXTS]
     flags += [(_flag(name), _format_time(getattr(wanted, f"{name}_ms"))) for name in _TIMES]
     flags += [("--header", f"{name}={value}") for name, value in sorted(wanted.headers.items())]
     flags += [("--state", STATE_LABELS[each]) for each in wanted.states]
-    return "".join(f" {flag}{'=' if value[0] == '-' else ' '}{_quote(value)}" for flag, value in flags if value)
-
-
-def _quote(value: str) -> str:
-    """Quote a value on one line. A shell reads the escapes of control characters within $'…'."""
-    if escape_controls(value) == value:
-        return quote(value)
-    return "$'" + escape_controls(value.replace("\\", "\\\\").replace("'", "\\'")) + "'"
+    return [word for flag, value in flags for word in flag_words(flag, value)]

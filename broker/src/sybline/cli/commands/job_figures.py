@@ -3,7 +3,7 @@
 from argparse import Namespace
 from typing import Final
 
-from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.queue_messages import format_queue_command
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
 from sybline.util.text import escape_controls
@@ -18,8 +18,8 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
     response: pb.ListJobFiguresResponse = await client.call_with_retries("Queues.ListJobFigures", request)
     if not (response.queues or response.jobs):
         subject = f"queue {arguments.name} has no" if arguments.name else "no queue that you may peek at has"
-        command = f"sybline queues update {format_queue_arguments(arguments, arguments.name or 'QUEUE')}"
-        return CommandResult(response, f"{subject} job figures; turn them on with `{command} --job-figures always`")
+        command = format_queue_command(arguments, "update", arguments.name or "QUEUE", "--job-figures", "always")
+        return CommandResult(response, f"{subject} job figures; turn them on with `{command}`")
     unlisted = response.total - len(response.jobs)
     if job := getattr(arguments, "job", None):
         for other in [each for each in response.jobs if each.job != job]:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
 from sybline.cli.commands.filter_flags import parse_time_ms, spell_flag
-from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.queue_messages import format_queue_command
 from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
@@ -46,9 +46,9 @@ async def list_runs(client: MemberClient, arguments: Namespace) -> CommandResult
     found = await jobs.history(arguments.name, wanted, arguments.count, outcomes=arguments.outcome, loose=True)
     if not found.enabled:
         if source := (await jobs.get_queue(arguments.name)).dead_letters_of:
-            command = f"sybline queues history {format_queue_arguments(arguments, source)}"
+            command = format_queue_command(arguments, "history", source)
             raise CommandFailed(f"the jobs of {arguments.name} have run in queue {source}; use `{command}`")
-        command = f"sybline queues update {format_queue_arguments(arguments, arguments.name)} --job-history 7d"
+        command = format_queue_command(arguments, "update", arguments.name, "--job-history", "7d")
         raise CommandFailed(f"queue {arguments.name} has no job history; turn it on with `{command}`")
     return CommandResult(found, format_runs(found))
 

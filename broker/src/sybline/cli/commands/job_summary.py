@@ -2,15 +2,15 @@
 
 import asyncio
 from argparse import Namespace
-from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.commands.job_selection import JobSelection, map_concurrently
-from sybline.cli.commands.queue_messages import format_queue_arguments
+from sybline.cli.commands.queue_messages import format_queue_command
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.client.job_views import queues as job_queues
 from sybline.client.job_views.queues import JOB_STATES, Wait
+from sybline.util.shell import flag_words
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
@@ -55,14 +55,13 @@ async def summarise(client: MemberClient, arguments: Namespace) -> CommandResult
 
 
 def _describe_wait(wait: Wait, queue: str, arguments: Namespace) -> dict[str, str]:
-    target = format_queue_arguments(arguments, queue)
-    if wait.tenant:
-        target += f" --tenant{'=' if wait.tenant[0] == '-' else ' '}{quote(wait.tenant)}"
+    tenant = flag_words("--tenant", wait.tenant)
     is_common = wait.is_per_tenant and not wait.tenant
     if wait.kind == "paused":
-        remedy = f"sybline queues {'overrides' if is_common else 'resume'} {target}"
+        remedy = format_queue_command(arguments, "overrides" if is_common else "resume", queue, *tenant)
     elif wait.kind in _LIMIT_FLAGS:
-        remedy = f"sybline queues update {target} --{'tenant-' * is_common}{_LIMIT_FLAGS[wait.kind]}"
+        limit = f"--{'tenant-' * is_common}{_LIMIT_FLAGS[wait.kind]}"
+        remedy = format_queue_command(arguments, "update", queue, *tenant, *limit.split())
     else:
         remedy = "start a worker for this queue" if wait.kind == "no_worker" else "add workers"
     return {"kind": wait.kind, "tenant": wait.tenant, "text": wait.text, "remedy": remedy}

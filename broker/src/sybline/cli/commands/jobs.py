@@ -18,7 +18,7 @@ from sybline.cli.commands.job_selection import (
     read_job_filter,
 )
 from sybline.cli.commands.job_summary import summarise
-from sybline.cli.commands.queue_messages import format_queue_arguments, tabulate_counts
+from sybline.cli.commands.queue_messages import format_queue_command, tabulate_counts
 from sybline.cli.commands.queue_texts import format_time_until
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import (
@@ -182,7 +182,7 @@ async def _history(client: MemberClient, arguments: Namespace) -> CommandResult:
     begins_ms = 0
     for queue in selection.queues:
         if not effective_options(queue).job_history_ms:
-            command = f"sybline queues update {format_queue_arguments(arguments, queue.name)} --job-history 7d"
+            command = format_queue_command(arguments, "update", queue.name, "--job-history", "7d")
             selection.notes.append(f"Queue {queue.name} has no job history; turn it on with `{command}`.")
             continue
         with selection.noting(queue.name):

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sybline.cli.output import format_bytes, format_duration, format_table
+from sybline.util.shell import format_command
 from sybline.v1 import admin_pb2 as admin
 
 _ROLES: Final = {
@@ -142,7 +143,7 @@ def format_stop_verdict(verdict: admin.MayStopResponse) -> str:
     answer = "yes" if verdict.allowed else "no"
     line = f"{answer}: {verdict.text}"
     if verdict.evidence.hand_over_to:
-        line += f"\n  sybline members transfer-leadership {verdict.evidence.hand_over_to}"
+        line += "\n  " + format_command("sybline", "members", "transfer-leadership", verdict.evidence.hand_over_to)
     if not verdict.allowed and verdict.evidence.membership.members:
         line += "\n" + format_membership(verdict.evidence.membership)
     return line

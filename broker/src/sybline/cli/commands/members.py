@@ -29,6 +29,7 @@ from sybline.cli.output import CommandResult, add_output_arguments, describe_int
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS, add_client_arguments, run_client
 from sybline.cli.signals import run_until_stopped
 from sybline.client.connections.access import Access
+from sybline.util.shell import format_command
 from sybline.v1 import admin_pb2 as admin
 
 _WAIT_S: Final = 30.0
@@ -313,12 +314,13 @@ async def _promote_when_caught_up(session: _MembersCommandContext, member: admin
 
 def _advise_on_unpromoted_learner(member: int) -> str:
     """Return the next steps after a timeout. The leader cannot know whether the learner has recorded a removal."""
-    advice = f"if it catches up, promote it later: sybline members promote {member}"
+    promote, remove = (format_command("sybline", "members", action, member) for action in ("promote", "remove"))
+    advice = f"if it catches up, promote it later: {promote}"
     if member >= limits.DRAWN_MEMBER_ID_MIN:
         return advice
     return (
         f"{advice}. Its ID shows that it was first started with member.bootstrap. If its log says that it was removed, "
-        f"run `sybline members remove {member}`, empty its data directory, start it without member.bootstrap, and add "
+        f"run `{remove}`, empty its data directory, start it without member.bootstrap, and add "
         "it again"
     )
 

@@ -7,11 +7,10 @@ import sys
 import time
 from argparse import Namespace
 from collections.abc import Mapping
-from shlex import quote
 from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, print_diagnostics
-from sybline.cli.commands.filter_flags import format_filter, list_conditions, read_filter
+from sybline.cli.commands.filter_flags import list_conditions, list_filter_flags, read_filter
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
 from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_others, read_limit, report_progress
 from sybline.cli.member_client import CommandFailed, MemberClient
@@ -20,6 +19,7 @@ from sybline.cli.signals import run_shielded
 from sybline.client.job_views.queues import name_failed_queue
 from sybline.client.job_views.scans import Counts
 from sybline.queue_options import QueueOptions
+from sybline.util.shell import flag_words, format_command, operand_words
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
@@ -34,9 +34,10 @@ async def get_queue(client: MemberClient, name: str) -> pb.Queue:
     return queue
 
 
-def format_queue_arguments(arguments: Namespace, queue: str) -> str:
-    """Return the shell-quoted queue name and any --vhost flag, for a command suggested to the user."""
-    return quote(queue) + (f" --vhost {quote(arguments.in_vhost)}" if arguments.in_vhost else "")
+def format_queue_command(arguments: Namespace, action: str, queue: str, *flags: str) -> str:
+    """Return a `sybline queues` command to suggest, in the virtual host of the running one."""
+    vhost = flag_words("--vhost", arguments.in_vhost or "")
+    return format_command("sybline", "queues", action, *operand_words(queue, *vhost, *flags))
 
 
 # --- peek ---
@@ -46,7 +47,7 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
     response: pb.PeekMessagesResponse | pb.FindMessagesResponse
     if arguments.cursor or arguments.newest_first or list_conditions(wanted) - {"session"}:
         response = await _find(client, arguments, wanted)
-        more, none = response.progress.cursor and f"--cursor {response.progress.cursor}", "no message matches"
+        more, none = flag_words("--cursor", response.progress.cursor), "no message matches"
     else:
         request = pb.PeekMessagesRequest(
             name=arguments.name,
@@ -56,15 +57,14 @@ async def peek(client: MemberClient, arguments: Namespace) -> CommandResult:
             start=arguments.start,
         )
         response = page = await client.call("Queues.PeekMessages", request)
-        more, none = f"--after {page.next}" if page.next else "", "no messages"
+        more, none = flag_words("--after", page.next or ""), "no messages"
     lines = list_messages_table(arguments.name, response.messages, time.time_ns() // 1_000_000) or [none]
     is_in_vain = isinstance(response, pb.FindMessagesResponse) and not (response.messages or arguments.cursor)
     if is_in_vain and arguments.output not in ("json", "yaml"):
         print_diagnostics(await _point_to_dead_letters(client, arguments, wanted))  # Scripts grep the output for an id.
     if more:
-        queue = format_queue_arguments(arguments, arguments.name)
-        order = " --newest-first" if arguments.newest_first else ""
-        lines.append(f"more: sybline queues peek {queue}{format_filter(wanted)}{order} {more}")
+        flags = *list_filter_flags(wanted), *["--newest-first"] * arguments.newest_first, *more
+        lines.append(f"more: {format_queue_command(arguments, 'peek', arguments.name, *flags)}")
     return CommandResult(response, "\n".join(lines))
 
 
@@ -82,7 +82,7 @@ async def _point_to_dead_letters(client: MemberClient, arguments: Namespace, wan
         return []
     if found.progress.complete and not found.messages:
         return []
-    command = f"sybline queues peek {format_queue_arguments(arguments, letters)}{format_filter(wanted)}"
+    command = format_queue_command(arguments, "peek", letters, *list_filter_flags(wanted))
     return [f"its dead letters {'have' if found.messages else 'may have'} a match: {command}"]
 
 

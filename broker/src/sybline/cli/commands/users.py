@@ -17,6 +17,7 @@ from sybline.client.listing import list_all
 from sybline.conventions.exchange_kinds import PREDECLARED, kind_from_proto
 from sybline.conventions.role_names import per_user_role_name
 from sybline.conventions.user_grants import CELERY_DIRECT, CELERY_EXTRAS, EXTRAS, expand_grants
+from sybline.util.shell import format_command, operand_words
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
 from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2
@@ -370,7 +371,8 @@ async def _disable(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.AssignRoleRequest(username=arguments.name, role=_DENY_ROLE)
     await client.call_with_retries("Accounts.AssignRole", request)
     response = await client.call_with_retries("Accounts.EndSessions", pb.EndSessionsRequest(username=arguments.name))
-    return CommandResult(response, f"user {arguments.name} is disabled until `sybline users enable {arguments.name}`")
+    command = format_command("sybline", "users", "enable", *operand_words(arguments.name))
+    return CommandResult(response, f"user {arguments.name} is disabled until `{command}`")
 
 
 @USERS.command("enable", "enable a disabled user", _NAME, in_vhost=False)

@@ -9,7 +9,6 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from shlex import quote
 from typing import Final
 
 from sybline import limits
@@ -33,6 +32,7 @@ from sybline.client.connections.access import Access, load_certificates
 from sybline.config import load_settings
 from sybline.config.settings import Settings
 from sybline.console.serving import serve
+from sybline.util.shell import flag_words, format_command
 
 
 def run_cluster(options: DevOptions, *, as_json: bool, restart: bool, with_demo: bool) -> int:
@@ -152,7 +152,8 @@ class _DevSession:
         except GuestError as error:
             if self._with_guest:
                 raise
-            _print_error(f"{error}; run `sybline users delete {GUEST}`, and remove {self._guest_marker}")
+            command = format_command("sybline", "users", "delete", GUEST)
+            _print_error(f"{error}; run `{command}`, and remove {self._guest_marker}")
 
     async def _run_demo(self) -> None:
         """Run the demo. The cluster keeps running if it rejects the demo, for example after a password change."""
@@ -207,9 +208,9 @@ class _DevSession:
         members = self._fleet.members
         first = next(iter(members.values())).plan
         ca = self._ca_path()
-        where = "" if first.grpc_address.endswith(":2221") else f" --server {first.grpc_address}"
-        trust = f" --ca {quote(str(ca))}" if ca else ""
-        program = quote(str(Path(sys.executable).with_name("sybline")))
+        server = "" if first.grpc_address.endswith(":2221") else first.grpc_address
+        flags = *flag_words("--server", server), *flag_words("--ca", ca or "")
+        program = Path(sys.executable).with_name("sybline")
         return "\n".join(
             [
                 f"{len(members)} member{'s' * (len(members) > 1)} serving until Ctrl-C:",
@@ -225,9 +226,9 @@ class _DevSession:
                 f"Logs: {first.log_path.with_name('member-*.log')}",
                 "",
                 "Try it in another terminal:",
-                f"  export SYB_PASSWORD=$(cat {quote(str(self._password_file))})    # of user {ADMIN}",
-                f"  {program} publish{where}{trust} --create orders hello",
-                f"  {program} consume{where}{trust} orders",
+                f"  export SYB_PASSWORD=$({format_command('cat', self._password_file)})    # of user {ADMIN}",
+                f"  {format_command(program, 'publish', *flags, '--create', 'orders', 'hello')}",
+                f"  {format_command(program, 'consume', *flags, 'orders')}",
                 "",
                 f"Or from a program, with {sys.executable}:",
                 "",

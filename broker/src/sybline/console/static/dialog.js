@@ -17,7 +17,8 @@ export function clusterCommand(what, ...parts) {
     if (!Array.isArray(part)) return [quote(String(part))];
     const [flag, value] = part;
     if (value === undefined || value === "" || value === false || value === null) return [];
-    return value === true ? [flag] : [flag, quote(String(value))];
+    if (value === true) return [flag];
+    return String(value).startsWith("-") ? [quote(`${flag}=${value}`)] : [flag, quote(String(value))];
   });
   return ["sybline", what, ...words].join(" ");
 }

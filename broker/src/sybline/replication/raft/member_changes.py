@@ -25,6 +25,7 @@ from sybline.replication.raft.core import RaftCore
 from sybline.replication.raft.health import MemberHealth
 from sybline.replication.raft.leadership import ChangeDone, Leadership
 from sybline.replication.raft.replicator import Replicator
+from sybline.util.shell import format_command
 
 CLUSTER_UID_BITS = 63
 
@@ -89,7 +90,8 @@ class MemberChanges:
                 text = (
                     f"member {change.id} may have the last good copy of the data: "
                     "all other voters are repairing damaged files. "
-                    f"If it is gone for good, run `sybline members remove {change.id} --force`"
+                    "If it is gone for good, "
+                    f"run `{format_command('sybline', 'members', 'remove', change.id, '--force')}`"
                 )
                 raise ChangeRejected(ChangeReason.WOULD_BREAK_QUORUM, text)
         if after.voters != core.voters and not force:
