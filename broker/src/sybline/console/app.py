@@ -113,7 +113,8 @@ class Console:
         self._scan_turn = asyncio.Lock()
         self._is_secure = is_secure
         self._name = name
-        self._sign_on = sign_on and SignOnRoutes(SingleSignOn(sign_on, clock), gateway, self._cookie_for_login)
+        provider = None if sign_on is None else SingleSignOn(sign_on, clock)
+        self._sign_on = None if provider is None else SignOnRoutes(provider, gateway, self._cookie_for_login)
 
     def build_app(self) -> Starlette:
         """Return the application."""

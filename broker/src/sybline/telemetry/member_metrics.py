@@ -12,6 +12,7 @@ from sybline.state_machine.queues.queue import QueueCounters
 from sybline.state_machine.reads.statistics import QueueStats
 from sybline.state_machine.reads.vhost import VhostReads
 from sybline.state_machine.streams.reads import JobHistory, StreamView
+from sybline.state_machine.timing.calendar import LogTimeConverter
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.exposition import Family, label_text, render_family
 
@@ -33,6 +34,10 @@ class StateMachineView(Protocol):
 
     def job_history(self, queue: QueueKey) -> JobHistory | None:
         """Return the job history of a queue, if both exist."""
+
+    @property
+    def log_time_converter(self) -> LogTimeConverter:
+        """Converts log times to ages."""
 
     @property
     def is_expiry_suspended(self) -> bool:

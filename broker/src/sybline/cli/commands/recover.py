@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sybline.cli.arguments import add_command
 from sybline.cli.runner import WRONG_ARGUMENTS_STATUS
 from sybline.errors import FailStop
+from sybline.util.shell import format_command
 from sybline.util.text import format_count, trim_path
 
 if TYPE_CHECKING:  # `--help` needs none of these
@@ -132,6 +133,7 @@ def _describe_recovery_options(files: "Files", outlook: "SurvivorComparison") ->
         lines.append("A majority is here, and has every committed entry: start these members, do not recover.")
         lines.append("They repair damaged files by themselves. Message bodies in cold files were not checked.")
         return "\n".join(lines)
+    flags = "--make-sole-voter", best.directory, "--i-accept-data-loss", confirmation_token(best)
     lines += [
         *(_describe_damage(files, outlook) if outlook.is_damaged else _describe_longest_log(best)),
         "- the cluster gets a new UID: no other old member can ever join again.",
@@ -139,8 +141,7 @@ def _describe_recovery_options(files: "Files", outlook: "SurvivorComparison") ->
         "If no other copy can be brought back, and the directory is backed up:"
         if outlook.is_damaged
         else "If the missing members are permanently lost, and the directory is backed up:",
-        f"  sybline recover {' '.join(str(each.directory) for each in outlook.survivors)} "
-        f"--make-sole-voter {best.directory} --i-accept-data-loss {confirmation_token(best)}",
+        "  " + format_command("sybline", "recover", *(each.directory for each in outlook.survivors), *flags),
     ]
     return "\n".join(lines)
 
