@@ -34,6 +34,16 @@ BATCH_IDS_MAX: Final = 10_000  # The most message ids in one batch ack or nack.
 MESSAGE_ID_BYTES: Final = 16  # The length of a message id.
 # The most messages in a batch. A position has 20 bits for the number, and a 4 MiB request holds fewer.
 BATCH_MESSAGES_MAX: Final = 1 << 20
+# The most messages in a batch of the original API: as many as fit a request, at eight bytes for the smallest.
+ATOMIC_BATCH_MESSAGES_MAX: Final = MESSAGE_BYTES_MAX // 8
+REST_BATCH_MESSAGES_MAX: Final = 50_000  # The same over REST, where each takes 600 bytes as parsed JSON.
+LIST_ENTRIES_MAX: Final = 10_000  # The most entries in a list or map of a request, unless it has a limit of its own.
+NESTED_NAMES_MAX: Final = 250_000  # The most names in all rights of a role, or in all access lists of a batch.
+RESUMED_MESSAGES_MAX: Final = 30_000  # A resume names unacked and nacked messages, and those whose acks are in flight.
+FRAME_ROWS_MAX: Final = 65_536  # The most rows of a publish frame.
+FRAME_HEADERS_MAX: Final = 100_000  # The most text headers in all sets of a frame, and the most binary ones.
+IMPORTED_VALUES_MAX: Final = 1_200_000  # The most JSON values in definitions that the management API imports.
+IMPORTED_ENTRIES_MAX: Final = 250_000  # The most entries in all their lists.
 MESSAGES_READ_AT_ONCE: Final = 10_000  # The messages of a batch that are parsed per event loop turn, in about 15 ms.
 # The most runs that one publish stores. A run is consecutive messages with the same key and size, and costs each bound
 # queue about 6 us. In a full request of 100-byte messages, every message may be its own run.

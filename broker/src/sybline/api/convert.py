@@ -130,7 +130,7 @@ def read_batch(messages: Iterable[mq_pb2.MessageInfo], *, body_bytes_max: int = 
 class BatchReader:
     """Reads a batch incrementally, because a large one would block the event loop."""
 
-    __slots__ = ("_bodies", "_body_bytes_max", "_messages", "_numbers", "_runs")
+    __slots__ = ("_bodies", "_body_bytes_max", "_messages", "_numbers", "_runs", "dropped_runs")
 
     def __init__(self, body_bytes_max: int) -> None:
         self._body_bytes_max = body_bytes_max
@@ -138,6 +138,7 @@ class BatchReader:
         self._bodies: list[bytes] = []  # The concatenated bodies of each `read` call.
         self._messages = 0
         self._runs: list[EnqueueRun] = []
+        self.dropped_runs = 0  # Those beyond the limit are only counted, for the error.
 
     def read(self, messages: Iterable[mq_pb2.MessageInfo]) -> None:
         """Validate and add the next messages.
@@ -168,6 +169,8 @@ class BatchReader:
             bodies.append(body)
         if count:
             runs.append(EnqueueRun(last_key, count, last_size))
+        self.dropped_runs += len(runs[limits.PUBLISHED_RUNS_MAX : -1])
+        del runs[limits.PUBLISHED_RUNS_MAX : -1]
         self._messages += len(bodies)
         self._bodies.append(b"".join(bodies))
 

@@ -13,8 +13,9 @@ from typing import Any, Final
 
 import grpc
 import structlog
-from google.protobuf.message import DecodeError
+from google.protobuf.message import Message
 
+from sybline import limits
 from sybline.api.direct import try_read
 from sybline.api.preauth import PendingRequests, UnauthenticatedCalls, check_metadata, check_request_size, read_request
 from sybline.api.statuses import abort_call
@@ -25,25 +26,26 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import to_call_error
 from sybline.service.errors import CallError, call_error, strip_traceback
 from sybline.service.gate import Gate
-from sybline.service.validation import invalid
+from sybline.service.request_counts import decode_request, decode_weighed_request, weigh_request
 
 log = structlog.get_logger(__name__)
 
 OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
+_UNADMITTED_BYTES_MAX: Final = limits.MIB  # The largest batch of acks takes less when decoded.
 _BUG: Final = call_error("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
 @dataclass(frozen=True, slots=True)
-class Method[RequestT]:
+class Method[RequestT: Message]:
     """A unary method, which takes an encoded request and returns an encoded response."""
 
     name: str
-    parse: Callable[[bytes], RequestT]
+    request: type[RequestT]
     serve: Callable[[Call, RequestT], Awaitable[bytes]]
     needs_session: bool = True
     takes_password: bool = False  # It accepts a password instead of a session, because a login needs a leader.
-    is_publish: bool = False  # It waits for memory (Z-7). Other methods never do, so acks get through.
+    is_publish: bool = False  # It waits for memory (Z-7). Others do only above the size of any ack.
 
 
 class Dispatcher:
@@ -138,14 +140,18 @@ class Dispatcher:
         if not method.needs_session or (method.takes_password and call.uses_password_auth):
             unauthenticated = self._unauthenticated[path]
             request = await unauthenticated.read_request(call.context, deadline_s=call.remaining_s())
-            return await method.serve(call, _parse_request(method, request))
+            return await method.serve(call, decode_request(method.request, request))
         call.caller = await self._gate.find_caller(call)
         self._gate.shares.admit(call)
         raw, memory = try_read(call.context), None
+        decode = decode_request
         if raw is None or len(raw) > LARGE_BYTES:  # Otherwise it needs neither a timer nor a reservation.
-            raw, memory = await self._read_request_and_reserve_memory(call, raw, is_publish=method.is_publish)
+            (raw, memory), decode = (
+                await self._read_request_and_reserve_memory(method, call, raw),
+                decode_weighed_request,
+            )
         try:
-            request = _parse_request(method, raw)
+            request = decode(method.request, raw)
             del raw
             return await method.serve(call, request)
         finally:
@@ -153,9 +159,9 @@ class Dispatcher:
                 memory.release()
 
     async def _read_request_and_reserve_memory(
-        self, call: Call, raw: bytes | None, *, is_publish: bool
+        self, method: Method[Any], call: Call, raw: bytes | None
     ) -> tuple[bytes, Reservation | None]:
-        """Return the request and, for a large publish, its memory reservation.
+        """Return the request, whose counts are checked, and the memory reservation of a large one.
 
         A request of unknown size is assumed to have the maximum size.
         """
@@ -163,26 +169,22 @@ class Dispatcher:
         size = (isinstance(context, HttpContext) and context.content_bytes) or self._request_bytes_max
         receiving: Reservation | None = None
         try:
-            if is_publish and size > LARGE_BYTES:
+            if method.is_publish and size > LARGE_BYTES:
                 receiving = stage.try_reserve(session, size) or await stage.reserve(
                     session, size, within_s=call.wait_s()
                 )
             request: bytes = raw or await read_request(context, asyncio.timeout(call.remaining_s()))
             check_request_size(request, self._request_bytes_max)
-            if receiving is None or len(request) <= LARGE_BYTES:
+            size, decoded = len(request), weigh_request(method.request, request)
+            if receiving is not None and size > LARGE_BYTES:
+                receiving.shrink(size)
+                stage = self._gate.publisher.memory
+            elif size + decoded <= _UNADMITTED_BYTES_MAX:
                 return request, None
-            receiving.shrink(len(request))
-            return request, await self._gate.publisher.memory.reserve(session, len(request), within_s=call.wait_s())
+            return request, await stage.reserve(session, size, within_s=call.wait_s(), decoded_bytes=decoded)
         finally:
             if receiving is not None:
                 receiving.release()
-
-
-def _parse_request[RequestT](method: Method[RequestT], raw: bytes) -> RequestT:
-    try:
-        return method.parse(raw)
-    except DecodeError as error:
-        raise invalid("request", "request is malformed") from error
 
 
 class Service(grpc.GenericRpcHandler):

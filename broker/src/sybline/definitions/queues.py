@@ -1,7 +1,7 @@
 """Plans the calls that make a virtual host's queues match a file or a Kubernetes resource. No I/O."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from sybline import limits
 from sybline.definitions.groups import plan_groups
@@ -139,12 +139,20 @@ def build_redefinition(name: str, definition: QueueDefinition) -> queues_pb2.Def
 def _plan_queue_creation(name: str, queue: Definition, definition: QueueDefinition) -> Iterator[Change]:
     request = queues_pb2.DefineQueueRequest(
         name=name,
-        routing_keys=queue["routing_keys"],
+        routing_keys=queue["routing_keys"][: limits.LIST_ENTRIES_MAX],
         dead_letters=queue.get("dead_letters"),
         definition=_build_definition(definition),
     )
     yield Change(f"create queue {name}", "Queues.DefineQueue", request)
     yield from _plan_access_lists(name, {}, queue)
+    yield from _plan_bindings(name, queue["routing_keys"][limits.LIST_ENTRIES_MAX :])
+
+
+def _plan_bindings(name: str, keys: Iterable[str]) -> Iterator[Change]:
+    for key in keys:
+        yield Change(
+            f"bind queue {name} to {key}", "Queues.BindQueue", queues_pb2.BindQueueRequest(name=name, routing_key=key)
+        )
 
 
 def _plan_dead_letter_queue(
@@ -191,7 +199,6 @@ def _plan_queue_update(
     name: str, has: Definition, queue: Definition, definition: QueueDefinition | None, *, keeps_pause: bool
 ) -> Iterator[Change]:
     """Yield the changes to an existing queue. A dead-letter queue has no `definition`, so its options are set."""
-    pb = queues_pb2
     if keeps_pause and not queue.get("paused") and has.get("paused"):  # The member keeps a pause that is not named.
         has = {**has, "paused": False}
     if has.get("dead_letters") and not queue.get("dead_letters"):
@@ -202,10 +209,9 @@ def _plan_queue_update(
     changes = [*_plan_limits(name, has, queue), *_plan_non_limit_options(name, has, queue)]
     yield from changes if definition is None else _plan_redefinition(name, has, definition, changes)
     bound, keys = {*has["routing_keys"]}, {*queue["routing_keys"]}
-    for key in (key for key in queue["routing_keys"] if key not in bound):
-        yield Change(f"bind queue {name} to {key}", "Queues.BindQueue", pb.BindQueueRequest(name=name, routing_key=key))
+    yield from _plan_bindings(name, (key for key in queue["routing_keys"] if key not in bound))
     for key in (key for key in has["routing_keys"] if key not in keys):
-        unbind = pb.UnbindQueueRequest(name=name, routing_key=key)
+        unbind = queues_pb2.UnbindQueueRequest(name=name, routing_key=key)
         yield Change(f"unbind queue {name} from {key}", "Queues.UnbindQueue", unbind)
 
 

@@ -88,20 +88,24 @@ class ByteSemaphore:
             return None
         return self._create_reservation(session, size)
 
-    async def reserve(self, session: MemoryHolder, size: int, *, within_s: float) -> Reservation:
+    async def reserve(
+        self, session: MemoryHolder, size: int, *, within_s: float, decoded_bytes: int = 0
+    ) -> Reservation:
         """Wait until the bytes are free, and reserve them.
+
+        `decoded_bytes` are reserved too, but do not count as waiting, because a request is decoded afterwards.
 
         Raises:
             Overloaded: they were not free in time, or too many bytes are waiting.
         """
-        if reservation := self.try_reserve(session, size):
+        if reservation := self.try_reserve(session, size + decoded_bytes):
             return reservation
         own, total = self._waiting.get(session.vhost, 0) + size, sum(self._waiting.values()) + size
         if not shares.fits_limit_or_reserve(self._waiting_max, own=own, total=total):
             raise Overloaded(self._name)
         granted: asyncio.Future[Reservation] = asyncio.get_running_loop().create_future()
         sessions = self._waiters.setdefault(session.vhost, OrderedDict())
-        sessions.setdefault(session, OrderedDict())[granted] = min(size, self._per_session)
+        sessions.setdefault(session, OrderedDict())[granted] = min(size + decoded_bytes, self._per_session)
         _adjust_count(self._waiting, session.vhost, size)
         try:
             self._grant_to_waiters()

@@ -25,6 +25,7 @@ from sybline.documents.document import (
 )
 
 _NUMBER_CHARACTERS_MAX: Final = 400  # the largest float has 309 digits
+_SLICE_BYTES: Final = 64 * 1024  # Splitting a text at its quotes takes up to 20 times its size.
 _NOT_BRACKETS: Final = bytes(set(range(256)) - set(b"[]{}"))
 _DEPTH_STEPS: Final = dict.fromkeys(b"[{", 1) | dict.fromkeys(b"]}", -1)
 _SURROGATE_START: Final = re.compile(rb"u[dD]")  # a quick check that most texts fail
@@ -68,8 +69,8 @@ def parse_json(
         DocumentError: the text is empty, invalid, ambiguous, or exceeds a limit.
     """
     raw = raw.removeprefix(BOM_UTF8)
+    check_json_limits(raw, values_max)
     text = decode_text(raw)
-    _check_limits(raw, values_max)
     try:
         value = (_DECODER if build_object is None else _build_decoder(build_object)).decode(text)
     except json.JSONDecodeError as error:
@@ -93,22 +94,40 @@ def read_json(raw: bytes, *, values_max: int = VALUES_MAX) -> Document:
 
 
 # --- limits ---
-def _check_limits(raw: bytes, values_max: int) -> None:
+def check_json_limits(raw: bytes | bytearray, values_max: int, entries_max: int | None = None) -> None:
+    """Count the values and levels of a text without parsing it. `entries_max` is for the entries of all its lists.
+
+    Raises:
+        DocumentError: the text exceeds a limit.
+    """
+    entries_max = entries_max or values_max
     # Counting the characters inside of strings too gives an upper bound, which is enough for most texts.
-    if len(raw) < values_max and raw.count(b"[") + raw.count(b"{") <= DEPTH_MAX:
+    if len(raw) < entries_max and raw.count(b"[") + raw.count(b"{") <= DEPTH_MAX:
         return
-    unescaped = raw.replace(b"\\\\", b"").replace(b'\\"', b"") if b"\\" in raw else raw
-    too_many = DocumentError(f"the document is too large: more than {values_max} values")
-    if unescaped.count(b'"') > 4 * values_max:  # a value has two quotes at most, and so has its key
-        raise too_many
-    structure = b"0".join(unescaped.split(b'"')[::2]).translate(None, b" \t\r\n")
+    structure = b"".join(_strip_strings(raw))
     brackets = structure.translate(None, _NOT_BRACKETS)
     containers = brackets.count(b"[") + brackets.count(b"{")
     if max(accumulate(map(_DEPTH_STEPS.__getitem__, brackets[: 2 * values_max])), default=0) > DEPTH_MAX:
         raise DocumentError(f"nested too deeply: more than {DEPTH_MAX} levels")
     # Each value but the root follows a comma, or is the first one in its container.
-    if 1 + structure.count(b",") + containers - structure.count(b"[]") - structure.count(b"{}") > values_max:
-        raise too_many
+    values = 1 + structure.count(b",") + containers - structure.count(b"[]") - structure.count(b"{}")
+    if values > values_max:
+        raise DocumentError(f"the document is too large: more than {values_max} values; it has {values}")
+    if (entries := values - 1 - structure.count(b":")) > entries_max:
+        raise DocumentError(f"the document is too large: more than {entries_max} entries in lists; it has {entries}")
+
+
+def _strip_strings(raw: bytes | bytearray) -> Iterator[bytes]:
+    """Yield the slices of a text without its white space, and with a 0 in place of each string."""
+    at, is_inside = 0, False
+    while at < len(raw):
+        piece = raw[at : at + _SLICE_BYTES].replace(b"\\\\", b"")
+        at += _SLICE_BYTES + piece.endswith(b"\\")  # An escape may end in the next slice.
+        parts = piece.replace(b'\\"', b"").split(b'"')
+        yield b"0".join(parts[is_inside::2]).translate(None, b" \t\r\n")
+        is_inside ^= len(parts) % 2 == 0
+        if is_inside:
+            yield b"0"
 
 
 # --- the parser's hooks ---

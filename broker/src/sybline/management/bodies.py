@@ -8,6 +8,8 @@ from starlette.requests import ClientDisconnect
 
 from sybline import limits
 from sybline.amqp_codec.fields import FieldTable, decode_table, encode_table
+from sybline.documents.document import VALUES_MAX, DocumentError
+from sybline.documents.json_reader import check_json_limits
 from sybline.management.context import ManagementRequest
 from sybline.management.errors import ManagementError
 from sybline.service.errors import TrustedText, escape
@@ -30,7 +32,9 @@ class DeclarationBody(msgspec.Struct, kw_only=True):
         return read_table(self.arguments, "arguments")
 
 
-async def read_body[B](request: ManagementRequest, kind: type[B], bytes_max: int = BODY_BYTES_MAX) -> B:
+async def read_body[B](
+    request: ManagementRequest, kind: type[B], bytes_max: int = BODY_BYTES_MAX, values_max: int = VALUES_MAX
+) -> B:
     """Read the JSON body and decode it as `kind`. An empty body counts as {}.
 
     Raises:
@@ -46,6 +50,11 @@ async def read_body[B](request: ManagementRequest, kind: type[B], bytes_max: int
     except (TimeoutError, ClientDisconnect) as error:
         raise ManagementError(408, "the body did not arrive within {} s", int(_BODY_S_MAX)) from error
     request.call = request.new_call()  # The upload does not count toward the deadline.
+    try:
+        if len(body) > BODY_BYTES_MAX:  # A smaller one takes at most 3 MiB when decoded.
+            check_json_limits(body, values_max, min(values_max, limits.IMPORTED_ENTRIES_MAX))
+    except DocumentError as error:
+        raise ManagementError(400, "the body is invalid: {}", TrustedText(error)) from error
     return decode(body or b"{}", kind, "the body")
 
 

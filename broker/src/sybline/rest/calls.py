@@ -191,13 +191,15 @@ async def read_body(request: Request, request_bytes_max: int = limits.MESSAGE_BY
             counts as one byte.
     """
     json_bytes_max = request_bytes_max * 4 // 3 + 4
-    chunks, size, unescaped_size = [], 0, 0
+    chunks, size, unescaped_size, escape_bytes = [], 0, 0, _ESCAPE_BYTES
     try:
         async for chunk in request.stream():
             chunks.append(chunk)
             size += len(chunk)
             unescaped_size += len(chunk) - chunk.count(b"\\") - 4 * chunk.count(b"\\u")
-            if unescaped_size > json_bytes_max or size > _ESCAPE_BYTES * request_bytes_max:
+            if not chunk.isascii():  # One wide character quadruples the memory of the whole text.
+                escape_bytes = _ESCAPE_BYTES // 2
+            if unescaped_size > json_bytes_max or size > escape_bytes * request_bytes_max:
                 raise too_large("request", "request exceeds the limit of {} bytes", json_bytes_max)
     except ClientDisconnect as error:
         raise _disconnect_error() from error

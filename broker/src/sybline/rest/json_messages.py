@@ -23,15 +23,15 @@ from sybline.queue_options import FIELDS, LIMITS, InvalidOption, expand_rate_lim
 from sybline.rest.defaults import find_warnings
 from sybline.rest.selections import reject_empty_selection
 from sybline.service.errors import CallError, TrustedText, escape
+from sybline.service.request_counts import check_entry_count, entries_max
 from sybline.service.validation import invalid
 from sybline.util.byte_sizes import to_bytes
 from sybline.util.choices import to_choice
 from sybline.util.durations import parse_duration_ms
 from sybline.v1 import mq_pb2
 
-# A batch of tiny messages has more values than any other request: three in 30 bytes.
-_BATCH_BYTES_PER_VALUE_MIN: Final = 8
-_BATCH_VALUES_MAX: Final = 1_000_000
+_BATCH_VALUES_MAX: Final = 2 + 4 * limits.REST_BATCH_MESSAGES_MAX  # A message is an object with up to three fields.
+_INDEX: Final = re.compile(r"\[[0-9]+\]")
 _EXACT_FLOAT_MAX: Final = 1 << 53
 _WORD_BOUNDARY: Final = re.compile("(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 _BASE64_LINE_LENGTHS: Final = (64, 76)  # of openssl, and of base64(1) and MIME
@@ -68,13 +68,14 @@ def parse_json_body(body: bytes, *, is_batch: bool = False) -> dict[str, Any]:
     """
     if not body or body.isspace():
         return {}
-    batch_values = min(len(body) // _BATCH_BYTES_PER_VALUE_MIN, _BATCH_VALUES_MAX) if is_batch else 0
     try:
-        parsed = parse_json(body, values_max=max(VALUES_MAX, batch_values))
+        parsed = parse_json(body, values_max=_BATCH_VALUES_MAX if is_batch else VALUES_MAX)
     except DocumentError as error:
         raise invalid("request", "the body must be JSON: {}", TrustedText(error)) from error
     if not isinstance(parsed, dict):
         raise invalid("request", "the body must be a JSON object")
+    if is_batch and isinstance(messages := parsed.get("messages"), list):
+        check_entry_count("messages", len(messages), limits.REST_BATCH_MESSAGES_MAX)
     return parsed
 
 
@@ -173,6 +174,8 @@ def _check_message(descriptor: Any, given: Any, place: str, warnings: list[str])
 
 
 def _check_field(field: Any, value: Any, place: str, warnings: list[str]) -> Any:
+    if field.is_repeated and isinstance(value, list | dict) and len(value) > limits.LIST_ENTRIES_MAX:
+        check_entry_count(path := _INDEX.sub("", place), len(value), entries_max(path))
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         if not isinstance(value, dict):
             raise _invalid_value(place, "a JSON object")
@@ -256,6 +259,8 @@ def _check_base64(value: Any, place: str) -> str:
 
 def _strip_line_breaks(text: str) -> str:
     """Unwrap base64 that is wrapped at 64 or 76 columns. Text with irregular line breaks is returned unchanged."""
+    if text.count("\n") > 1 + len(text) // min(_BASE64_LINE_LENGTHS):  # Each line would become an object.
+        return text
     *full, last = re.split("\r?\n", text.removesuffix("\n").removesuffix("\r"))
     is_wrapped = any(all(len(line) == length for line in full) for length in _BASE64_LINE_LENGTHS)
     return "".join((*full, last)) if is_wrapped else text

@@ -213,13 +213,6 @@ def check_body_size(size: int, bytes_max: int, *, allows_empty: bool = False) ->
         raise too_large("data", text, size, bytes_max)
 
 
-def check_batch_count(messages: int) -> None:
-    """Reject more messages than a log entry can address."""
-    if messages > limits.BATCH_MESSAGES_MAX:
-        most = limits.BATCH_MESSAGES_MAX
-        raise invalid("messages", "batch of {} messages exceeds the limit of {}", messages, most)
-
-
 def check_batch_keys(keys: int) -> None:
     """Reject more distinct routing keys than a log entry can hold."""
     if keys > limits.BATCH_KEYS_MAX:

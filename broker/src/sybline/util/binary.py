@@ -19,7 +19,7 @@ def encode_varint(value: int) -> bytes:
     return bytes(parts)
 
 
-def read_varint(data: bytes, at: int) -> tuple[int, int]:
+def read_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
     """Return a varint and its end offset. The offset is past the data if the varint is truncated or too long."""
     value = 0
     for place, byte in enumerate(data[at : at + _BYTES_MAX]):

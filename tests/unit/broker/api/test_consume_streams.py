@@ -449,7 +449,7 @@ async def test_message_purged_during_its_disk_read_uses_no_credit(api: Api, clie
         ),
         (
             pb.ConsumeRequest(queue="q", done=pb.MessageRanges(ids=range(10_001))),
-            "request lists 10001 message ids; the limit is 10000",
+            "done.ids has 10001 entries, which exceeds the limit of 10000",
         ),
     ],
 )

@@ -5,10 +5,11 @@ from typing import Any
 import grpc
 import pytest
 
+import sybline
 from sybline import limits
 from sybline.api.messaging import publish_options
 from sybline.api.messaging.publish_frame import RejectedMessages
-from sybline.api.messaging.publish_outcome import find_rejected_and_skipped
+from sybline.api.messaging.publish_outcome import SkippedMessages, encode_reports, find_rejected_and_skipped
 from sybline.delivery.scheduler import ready_counts_by_destination
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import (
@@ -25,6 +26,7 @@ from sybline.state_machine.replies import KeyRejected, PartRejected, Reason, Rej
 from sybline.v1 import streams_pb2 as pb
 from tests.support.api_server import Api
 from tests.support.client import Client
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.streams import frame, publish_frame, routed_frame, stream
 
 pytestmark = pytest.mark.usefixtures("queue")
@@ -163,7 +165,33 @@ def test_confirm_reports_skipped_full_queues_only_for_messages_that_were_not_rej
     invalid_row = RejectedMessages(12, 1, invalid("priority", "too high"))
     rejected, skipped = find_rejected_and_skipped([PartRejected(9, 17, keys)], 10, rows, [invalid_row])
     assert [(each.first, each.messages) for each in rejected] == [(12, 1), (16, 2)]
-    assert skipped == [(11, 1, "small", False), (14, 2, "small", False)]
+    assert list(skipped) == [(11, 1, "small", False), (14, 2, "small", False)]
+
+
+def test_adjacent_rows_with_the_same_error_share_one_refusal() -> None:
+    rows = [EnqueueRun(0, 1, 1 + at % 2) for at in range(6)]
+    keys = (KeyRejected(0, Rejected(Reason.QUEUE_FULL, "large", (4, 4, 1)), stored=0),)
+    invalid_rows = [RejectedMessages(first, 1, invalid("data", "empty")) for first in (1, 2)]
+    parts = [PartRejected(0, 4, keys), PartRejected(4, 6, keys)]
+    rejected, _ = find_rejected_and_skipped(parts, 1, rows, invalid_rows)
+    assert [(each.first, each.messages) for each in rejected] == [(1, 2), (3, 4)]
+
+
+def test_long_report_is_split_with_all_its_refusals_in_the_last_response() -> None:
+    skipped = [SkippedMessages(at, 1, "q" * 255) for at in range(1, 15_001)]
+    rejected = [RejectedMessages(at, 1, invalid("data", "x" * 500)) for at in range(15_001, 16_001)]
+    reports = list(encode_reports(rejected, skipped))
+    assert max(map(len, reports)) < limits.MESSAGE_BYTES_MAX
+    responses = map(pb.PublishResponse.FromString, reports)
+    assert [(len(each.skips), len(each.refusals)) for each in responses] == [(15_000, 0), (0, 1_000)]
+
+
+async def test_python_client_reads_a_report_that_spans_responses(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sybline.api.messaging.publish_outcome._REPORT_BYTES_MAX", 16)
+    for name in ("full1", "full2", "full3"):
+        api.log.apply(DeclareQueue(api.admin, name, "q", 1, -1, False, features=QueueFeatures(overflow="skip")))
+    async with sybline.connect(api.address, username=ADMIN, password=ADMIN_PASSWORD) as broker:
+        assert await broker.publish_many("q", [b"1", b"2"]) == {1: ("full1", "full2", "full3")}
 
 
 def test_ready_messages_of_a_publish_are_counted_by_routing_key_and_exchange_excluding_delayed_ones() -> None:

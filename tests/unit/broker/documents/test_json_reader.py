@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sybline.documents.document import DEPTH_MAX, DocumentError
-from sybline.documents.json_reader import parse_json, read_json
+from sybline.documents.json_reader import check_json_limits, parse_json, read_json
 
 NOT_UTF8 = "not UTF-8; save it as UTF-8, not as UTF-16 or Latin-1"
 TEXTS = st.text(st.sampled_from('\\"u,:[]{} d8\t\u2028🔥'), max_size=8)
@@ -32,6 +32,18 @@ def test_json_value_count_limit_is_exact(value: Any, indent: Any, escaped: bool,
     assert parse_json(raw, values_max=count(value)) == value
     with pytest.raises(DocumentError, match=r"more than \d+ values"):
         parse_json(raw, values_max=count(value) - 1)
+
+
+@pytest.mark.parametrize("slice_bytes", range(2, 12))
+def test_json_counts_are_exact_wherever_a_slice_ends(monkeypatch: pytest.MonkeyPatch, slice_bytes: int) -> None:
+    monkeypatch.setattr("sybline.documents.json_reader._SLICE_BYTES", slice_bytes)
+    value = {'a\\",': [[""], ["\\"], [], '\\\\"[,:{', {}], "": ["a long text, with commas, and: more"]}
+    raw = json.dumps(value).encode()
+    check_json_limits(raw, count(value), 8)
+    with pytest.raises(DocumentError, match=f"values; it has {count(value)}"):
+        check_json_limits(raw, count(value) - 1)
+    with pytest.raises(DocumentError, match="more than 7 entries in lists; it has 8"):
+        check_json_limits(raw, count(value), 7)
 
 
 @pytest.mark.parametrize(

@@ -147,13 +147,6 @@ REFUSED: list[tuple[Callable[[Any], None], Any, str, str]] = [
         "syb-idempotency-key",
         "syb-idempotency-key must be 1 to 128 bytes of printable ASCII without space",
     ),
-    # SubmitBatchedMessages
-    (
-        validation.check_batch_count,
-        limits.BATCH_MESSAGES_MAX + 1,
-        "messages",
-        "batch of 1048577 messages exceeds the limit of 1048576",
-    ),
 ]
 
 
@@ -183,7 +176,6 @@ def test_invalid_field_gets_the_legacy_error_text(
         (assignments["AssignRole"], mq.AssignRoleRequest(role="R", username="u")),
         (validation.check_role_document, "x" * 65_536),
         (validation.check_idempotency_key, "~" * 128),
-        (validation.check_batch_count, limits.BATCH_MESSAGES_MAX),
     ],
 )
 def test_valid_requests_pass(check: Callable[[Any], None], request_: Any) -> None:

@@ -9,7 +9,6 @@ import hashlib
 from typing import Final
 
 import grpc
-from google.protobuf.message import DecodeError
 
 from sybline import limits
 from sybline.api.dispatch import Dispatcher
@@ -19,6 +18,7 @@ from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.errors import CallError, TrustedText, call_error
 from sybline.service.gate import Gate
+from sybline.service.request_counts import decode_request
 from sybline.service.validation import invalid
 from sybline.service.waiters import LongLivedCalls
 from sybline.state_machine.accounts.roles import ROOT
@@ -135,10 +135,7 @@ class BackupsService(grpc.GenericRpcHandler):
 
 
 def _parse_read_request(raw: bytes, snapshot: PinnedSnapshot) -> pb.ReadSnapshotRequest:
-    try:
-        request = pb.ReadSnapshotRequest.FromString(raw)
-    except DecodeError as error:
-        raise invalid("request", "request is malformed") from error
+    request = decode_request(pb.ReadSnapshotRequest, raw)
     size = snapshot.sizes.get(request.file)
     if size is None:
         raise invalid("file", "the snapshot has no file {}", request.file)

@@ -94,5 +94,4 @@ def _build_method(rpc: MethodDescriptor, objects: Sequence[object]) -> Method[An
     name = re.sub(r"\B([A-Z])", r"_\1", rpc.name).lower()
     found = [getattr(each, name) for each in objects if hasattr(each, name)]
     assert len(found) == 1, f"{rpc.full_name} needs one handler named {name}, but has {len(found)}"
-    parse = GetMessageClass(rpc.input_type).FromString
-    return Method(rpc.name, parse, found[0], takes_password=rpc.name in _PASSWORD_METHODS)
+    return Method(rpc.name, GetMessageClass(rpc.input_type), found[0], takes_password=rpc.name in _PASSWORD_METHODS)

@@ -22,7 +22,6 @@ from sybline.api.messaging.consume_request import (
     encode_session_id,
     note_ack_errors,
     note_endings,
-    parse_request,
     read_nacks_and_rejects,
     read_ranges,
     read_resumption,
@@ -43,6 +42,7 @@ from sybline.errors import SyblineError
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
+from sybline.service.request_counts import decode_request
 from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
 from sybline.service.wall_time import wall_time
 from sybline.state_machine.commands import Nack, Reject
@@ -115,7 +115,9 @@ class ConsumeStream:
         Raises:
             CallError, SyblineError: the stream cannot continue.
         """
-        first = parse_request(await read_request(self._call.context, asyncio.timeout(self._call.remaining_s())))
+        first = decode_request(
+            pb.ConsumeRequest, await read_request(self._call.context, asyncio.timeout(self._call.remaining_s()))
+        )
         check_known_fields(first, "request")
         check_queue_name(first.queue, field="queue")
         check_subscription(first.subscription)
@@ -245,7 +247,7 @@ class ConsumeStream:
                 return
 
     def _on_raw_request(self, raw: bytes) -> bool:
-        self._handle_request(parse_request(raw))
+        self._handle_request(decode_request(pb.ConsumeRequest, raw))
         return self._consumer.unsettled_ranges < CREDIT_MAX
 
     def _on_requests_ended(self, reading: "asyncio.Task[None]") -> None:

@@ -6,8 +6,6 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from sybline import limits
 from sybline.auth.tokens import CONSUMER_BYTES
 from sybline.delivery.consumer import Consumer
@@ -20,17 +18,8 @@ from sybline.state_machine.reads.state import StateReads
 from sybline.v1 import streams_pb2 as pb
 
 CREDIT_MAX: Final = 10_000  # The maximum number of unacked messages.
-_RESUMED_MAX: Final = 3 * CREDIT_MAX  # A resume also names nacked messages, and those whose acks are in flight.
 _FAILURES_MAX: Final = 1 << 31  # This leaves room for further ones in the 32 bits of a response.
 _position = attrgetter("position")
-
-
-def parse_request(raw: bytes) -> pb.ConsumeRequest:
-    """Decode a request, or raise CallError."""
-    try:
-        return pb.ConsumeRequest.FromString(raw)
-    except DecodeError as error:
-        raise invalid("request", "request is malformed") from error
 
 
 def read_nacks_and_rejects(request: pb.ConsumeRequest, consumer: Consumer, state: StateReads) -> list[Nack | Reject]:
@@ -165,10 +154,13 @@ def read_resumption(first: pb.ConsumeRequest, caller: Caller) -> ConsumerResumeS
         raise invalid("resume", "resume.attempt must be from 1 to {}, not {}", lineage.ATTEMPTS_MAX, given.attempt)
     if first.credit:
         raise invalid("credit", "a resume request must not grant credit; wait for its response first")
-    held = read_ranges(given.held, not is_reader, _RESUMED_MAX)
-    if (messages := sum([each.count for each in held]) + len(given.failed)) > _RESUMED_MAX:
+    held = read_ranges(given.held, not is_reader, limits.RESUMED_MESSAGES_MAX)
+    if (messages := sum([each.count for each in held]) + len(given.failed)) > limits.RESUMED_MESSAGES_MAX:
         raise invalid(
-            "resume", "resume.held and resume.failed list {} messages; the limit is {}", messages, _RESUMED_MAX
+            "resume",
+            "resume.held and resume.failed list {} messages; the limit is {}",
+            messages,
+            limits.RESUMED_MESSAGES_MAX,
         )
     failed = {
         each.offset: NackedStreamMessage(each.offset, min(each.failures, _FAILURES_MAX), each.delay_ms)

@@ -11,7 +11,7 @@ and sequence number, so frames without a producer id are not pipelined (O-5).
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import accumulate
@@ -22,8 +22,8 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.api.direct import get_nonblocking_writer, read_each
-from sybline.api.messaging.publish_frame import FrameContent, RejectedMessages, read_frame
-from sybline.api.messaging.publish_outcome import SkippedMessages, find_rejected_and_skipped
+from sybline.api.messaging.publish_frame import FrameContent, read_frame
+from sybline.api.messaging.publish_outcome import encode_reports, find_rejected_and_skipped
 from sybline.api.messaging.publish_parts import find_split_point, is_frame_cheap_to_apply, slice_frame, split_by_route
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.in_flight import LARGE_BYTES, Reservation
@@ -32,6 +32,7 @@ from sybline.errors import SyblineError
 from sybline.service.call import Call
 from sybline.service.error_mapping import frame_missing_error, rejection_error
 from sybline.service.member import MemberServices
+from sybline.service.request_counts import UNCOUNTED_BYTES, VALUE_BYTES, weigh_request
 from sybline.service.validation import invalid
 from sybline.state_machine.commands import EnqueueFrame, EnqueuePart
 from sybline.state_machine.replies import Enqueued, PartEnqueued, PartlyEnqueued, PartRejected, Reason, Rejected
@@ -54,7 +55,7 @@ class _UnconfirmedFrame:
 
     def __init__(self, content: FrameContent, bytes_: int, memory: Reservation | None) -> None:
         self.first, self.last = content.command.after + 1, content.command.sequence
-        self.bytes = bytes_
+        self.bytes = bytes_ + VALUE_BYTES * len(content.rows)
         self.memory = memory
         self.rows = content.rows
         self.rejected = content.rejected
@@ -130,12 +131,16 @@ class PublishStream:
     def _on_raw_frame(self, raw: bytes) -> bool:
         if self._is_read:
             return False
-        self._work = self._propose_large_frame(raw) if len(raw) > LARGE_BYTES else self._propose_frame(raw)
+        decoded_bytes = weigh_request(pb.PublishRequest, raw) if len(raw) > UNCOUNTED_BYTES else 0
+        is_large = len(raw) + decoded_bytes > LARGE_BYTES
+        self._work = self._propose_large_frame(raw, decoded_bytes) if is_large else self._propose_frame(raw)
         return self._work is None and self._can_accept_frame()
 
-    async def _propose_large_frame(self, raw: bytes) -> None:
+    async def _propose_large_frame(self, raw: bytes, decoded_bytes: int) -> None:
         holder = self._api_context.memory_holder(self._call.caller)
-        reservation = await self._publisher.memory.reserve(holder, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT)
+        reservation = await self._publisher.memory.reserve(
+            holder, len(raw), within_s=limits.CALL_DEADLINE_S_DEFAULT, decoded_bytes=decoded_bytes
+        )
         with ExitStack() as undo:
             undo.callback(reservation.release)
             if not self._is_read:
@@ -260,29 +265,35 @@ class PublishStream:
     async def _send_confirms(self) -> None:
         frames = self._frames
         while frames or not self._is_read:
-            rejected: list[RejectedMessages] = []
-            skipped: list[SkippedMessages] = []
             confirmed = 0
-            while frames and (outcome := frames[0].outcome) is not None:
+            reports: Iterable[bytes] | None = None  # A response reports on one frame at most, which bounds its size.
+            while reports is None and frames and (outcome := frames[0].outcome) is not None:
                 if isinstance(outcome, Rejected | SyblineError):
                     if confirmed:
                         break  # Confirm the stored messages before failing.
                     raise self._error_for(outcome)
                 frame = frames.popleft()
                 self._frames_bytes -= frame.bytes
-                if type(outcome) is not Enqueued:
-                    frame.rejected, skips = find_rejected_and_skipped(
-                        frame.rejections_in(outcome), frame.first, frame.rows, frame.rejected
-                    )
-                    skipped += skips
-                rejected += frame.rejected
+                if frame.rejected or (type(outcome) is not Enqueued and frame.rejections_in(outcome)):
+                    parts = frame.rejections_in(outcome)
+                    reports = encode_reports(*find_rejected_and_skipped(parts, frame.first, frame.rows, frame.rejected))
                 confirmed = frame.last
             if confirmed:
-                self._confirmed = confirmed
-                self._reader.wake()
-                await self._call.context.write(_encode_confirm(confirmed, rejected, skipped))
+                await self._confirm(confirmed, reports or ())
             else:
                 await self._confirmer.wait()
+
+    async def _confirm(self, confirmed: int, reports: Iterable[bytes]) -> None:
+        """Send a confirm with the last of the reports. Responses that confirm nothing new carry the others."""
+        held = b""
+        for report in reports:
+            if held:
+                await self._call.context.write(_encode_confirm(self._confirmed) + held)
+                await asyncio.sleep(0)
+            held = report
+        self._confirmed = confirmed
+        self._reader.wake()
+        await self._call.context.write(_encode_confirm(confirmed) + held)
 
     def _error_for(self, outcome: Rejected | SyblineError) -> Exception:
         """Return the error that ends the stream."""
@@ -305,26 +316,5 @@ def _is_single_message(request: pb.PublishRequest, frame_bytes: int) -> bool:
     return frame_bytes - request.sizes[0] <= limits.HEADERS_BYTES_MAX + limits.MESSAGE_OVERHEAD_BYTES
 
 
-def _encode_confirm(
-    confirmed: int, rejected: Sequence[RejectedMessages] = (), skipped: Sequence[SkippedMessages] = ()
-) -> bytes:
-    if not (rejected or skipped):
-        return _CONFIRMED_TAG + encode_varint(confirmed)
-    response = pb.PublishResponse(confirmed=confirmed, refusals=map(_rejection_to_proto, rejected))
-    for each in skipped:
-        ranges = response.duplicates if each.is_duplicate else response.skips
-        ranges.add(sequence=each.first, count=each.messages, queue=each.queue)
-    return response.SerializeToString()
-
-
-def _rejection_to_proto(rejected: RejectedMessages) -> pb.PublishRefusal:
-    why = rejected.why
-    return pb.PublishRefusal(
-        sequence=rejected.first,
-        count=rejected.messages,
-        code=why.code,
-        reason=why.reason,
-        text=why.text,
-        retry_after_ms=round((why.retry_after_s or 0.0) * 1000),
-        metadata=why.metadata,
-    )
+def _encode_confirm(confirmed: int) -> bytes:
+    return _CONFIRMED_TAG + encode_varint(confirmed)

@@ -5,6 +5,7 @@ is rejected individually (T-1), while inconsistent columns end the stream.
 """
 
 from collections.abc import Container, Mapping, Sequence
+from functools import cache, partial
 from itertools import accumulate
 from operator import attrgetter, mul
 from typing import Any, Final, NamedTuple
@@ -273,8 +274,9 @@ def _find_invalid_messages(
 ) -> list[RejectedMessages]:
     """Return the messages of the rows in `errors`, and those whose headers or size are invalid."""
     rejected = []
+    find_error = cache(partial(_find_row_error, headers, body_bytes_max, allows_empty))  # Equal rows share an error.
     for at, row in enumerate(rows):
-        error = errors.get(at) or _find_row_error(row.size_bytes, at, headers, body_bytes_max, allows_empty)
+        error = errors.get(at) or find_error(row.size_bytes, headers.numbers[at] if headers else 0)
         if error is not None:
             rejected.append(RejectedMessages(first, row.count, error))
         first += row.count
@@ -282,10 +284,9 @@ def _find_invalid_messages(
 
 
 def _find_row_error(
-    size: int, at: int, headers: _Headers | None, body_bytes_max: int, allows_empty: bool
+    headers: _Headers | None, body_bytes_max: int, allows_empty: bool, size: int, number: int
 ) -> CallError | None:
     if headers is not None and (size or allows_empty):
-        number = headers.numbers[at]
         if number in headers.errors:
             return headers.errors[number]
         size += len(headers.sets[number])

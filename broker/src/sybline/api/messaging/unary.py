@@ -40,8 +40,8 @@ def build_messaging_service(services: MemberServices, dispatcher: Dispatcher) ->
     """Build the gRPC service sybline.v1.Messaging, and register its methods with the dispatcher."""
     calls = _Messaging(services)
     methods: tuple[Method[Any], ...] = (
-        Method("PublishMessage", pb.PublishMessageRequest.FromString, calls.publish_message, is_publish=True),
-        Method("FetchMessages", pb.FetchMessagesRequest.FromString, calls.fetch_messages),
+        Method("PublishMessage", pb.PublishMessageRequest, calls.publish_message, is_publish=True),
+        Method("FetchMessages", pb.FetchMessagesRequest, calls.fetch_messages),
     )
     return Service(MESSAGING_SERVICE_NAME, dispatcher, methods)
 

@@ -300,9 +300,15 @@ class PublishStream:
             self._call = None
 
     async def _read(self, call: Any, producer: bytes) -> None:
+        earlier = None  # A long report on a frame begins in responses that confirm nothing new.
         while (response := await call.read()) is not grpc.aio.EOF:
-            if producer is self._producer:  # Otherwise the sequence numbers belong to dropped frames.
-                self._on_confirm(response)
+            if producer is not self._producer:  # The sequence numbers belong to dropped frames.
+                continue
+            if earlier is not None:
+                earlier.MergeFrom(response)
+                response = earlier
+            earlier = response if self._sent and response.confirmed < self._sent[0].sequence else None
+            self._on_confirm(response)
 
     async def _write(self, call: Any, producer: bytes) -> None:
         await call.wait_for_connection()  # until then frames count as unsent, so their outcome stays known

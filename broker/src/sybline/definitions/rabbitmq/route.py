@@ -73,7 +73,8 @@ async def import_definitions(dispatch: Dispatch, request: ManagementRequest) -> 
 
 
 async def _read_export(request: ManagementRequest) -> RabbitExport:
-    file, is_scoped = await read_body(request, _File, FILE_BYTES_MAX), "vhost" in request.path
+    file = await read_body(request, _File, FILE_BYTES_MAX, limits.IMPORTED_VALUES_MAX)
+    is_scoped = "vhost" in request.path
 
     def load(section: str, number: int, raw: msgspec.Raw) -> dict[str, Any]:
         if len(raw) > BODY_BYTES_MAX:
