@@ -7,24 +7,23 @@ message counts.
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from http import HTTPStatus
-from typing import Final, NamedTuple
+from typing import Final
 
 import structlog
 
-from sybline.conventions.claims import ClaimKind, split_claim
+from sybline.conventions.claims import ClaimKind
 from sybline.definitions.model import SIDES
-from sybline.v1 import accounts_pb2
 from sybline_operator import limits
 from sybline_operator.cluster.kubernetes_api import ApiError
 from sybline_operator.json_object import Json
 from sybline_operator.metrics import Key
 from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_KIND
 from sybline_operator.resource.spec import Amqp
-from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, OnDelete, TenantScope
+from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, TenantScope
 from sybline_operator.tls.material import CA_KEY
 from sybline_operator.topology.batches import apply_together, belongs_in_batch, has_drifted, has_temporary_objects
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
@@ -33,10 +32,10 @@ from sybline_operator.topology.claims import (
     check_claimed_object_scope,
     restrict_claimed_object_to_scope,
 )
-from sybline_operator.topology.evidence import Doubt, Evidence
-from sybline_operator.topology.index import Deletion, Index
+from sybline_operator.topology.index import Index
 from sybline_operator.topology.observed import Outcome, Topology
-from sybline_operator.topology.orphans import Event, choose_deletion_policy, delete_or_release_orphan, retain_in_doubt
+from sybline_operator.topology.orphan_search import Orphan, OrphanHistory, OrphanSearch
+from sybline_operator.topology.orphans import choose_deletion_policy
 from sybline_operator.topology.queues import apply_queue, check_queue_scope, restrict_queue_to_scope
 from sybline_operator.topology.resources import (
     API_VERSION,
@@ -63,15 +62,6 @@ _CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  #
 _CONFINEMENTS: Final = {QUEUE_KIND: restrict_queue_to_scope, USER_KIND: restrict_user_to_scope}
 
 
-class _Orphan(NamedTuple):
-    """A broker object whose resource is missing."""
-
-    owned: OwnedObject
-    owner: accounts_pb2.Owner
-    final: OnDelete | None  # The resource's last `onDelete`, or None if no watch saw its deletion.
-    doubt: Doubt | None
-
-
 @dataclass(slots=True)
 class _DriftCheckRound:
     """The progress of one cluster's periodic drift check. It is kept in memory; losing it only repeats work."""
@@ -82,13 +72,8 @@ class _DriftCheckRound:
     slow: dict[str, float] = field(default_factory=dict)  # When the last call of a resource timed out. They go last.
     tidy: set[str] = field(default_factory=set)  # The virtual hosts that are known to have no temporary objects.
     next_s: float | None = None  # When the next round begins. It is None until this one is complete.
-    missing_since_s: dict[OwnedObject, float] = field(default_factory=dict)
-    # By kind and namespace, whether the list has had no resource since an error.
-    is_suspect: dict[tuple[str, str], bool] = field(default_factory=lambda: defaultdict(bool))
     deferred_since_s: dict[str, float] = field(default_factory=dict)  # See `_Reconcile._apply_batches`.
-    reported: dict[OwnedObject, Event] = field(
-        default_factory=dict
-    )  # The last event of each orphan, which is not repeated.
+    orphans: OrphanHistory = field(default_factory=OrphanHistory)
 
 
 class TopologyReconciler:
@@ -115,7 +100,7 @@ class TopologyReconciler:
         try:
             again_s = _Reconcile(self, key, progress).run()
         except ApiError:
-            progress.is_suspect = defaultdict(lambda: True)
+            progress.orphans.is_suspect = defaultdict(lambda: True)
             raise
         if again_s is None:
             del self._rounds[key]
@@ -130,7 +115,6 @@ class _Reconcile:
         self._key, self._round = key, progress
         self._began_s = self._index.clock()
         self._cluster: Json | None = None
-        self._evidence = Evidence(self._api)
         self._listed: set[tuple[str, str]] = set()  # The kinds and namespaces whose lists succeeded.
         self._failed_users: set[str] = set()  # The SyblineUsers that could not be applied, as owners.
         self._pending: dict[str, Resource] = {}  # By owner, those that new users of their namespace wait for.
@@ -147,7 +131,8 @@ class _Reconcile:
             self._topology = Topology(cluster, self._brokers.connect(cluster))
         except NotReady as error:
             return self._report_unavailable(ClusterUnavailable(error.reason, str(error)))
-        owned = {each for found in self._find_owned_objects() for each in self._topology.equivalent_references(found)}
+        self._orphans = OrphanSearch(self._brokers, self._index, self._key, self._topology, self._round.orphans)
+        owned = {each for found in self._orphans.list_owned() for each in self._topology.equivalent_references(found)}
         resources = self._list_resources({each.namespace for each in owned})
         self._topology.existing = set(map(self._topology.object_reference, resources))
         self._topology.listed_namespaces = self._listed
@@ -164,6 +149,13 @@ class _Reconcile:
         except ClusterUnavailable:  # The next reconcile reports it, unless it was only an election.
             return limits.REQUEUE_S
 
+    @contextmanager
+    def _pause_deadline(self) -> Iterator[None]:
+        """Do not count a step that cannot be resumed. Otherwise, a slow one could be repeated for ever."""
+        began_s = self._index.clock()
+        yield
+        self._ends_s += self._index.clock() - began_s
+
     def _list_resources(self, more: Iterable[str] = ()) -> list[Resource]:
         """Return the cluster's resources. A kind that cannot be listed in a namespace is skipped there."""
         found = []
@@ -175,17 +167,17 @@ class _Reconcile:
                     if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
                         raise
                     log.warning("resources_not_listed", namespace=namespace, kind=kind, reason=str(error))
-                    self._round.is_suspect[kind, namespace] = True
+                    self._round.orphans.is_suspect[kind, namespace] = True
                     continue
                 self._listed.add((kind, namespace))
-                self._round.is_suspect[kind, namespace] &= not items
+                self._round.orphans.is_suspect[kind, namespace] &= not items
                 found += [each for each in map(Resource, items) if each.cluster == self._key]
         return found
 
     def _report_unavailable(self, error: ClusterUnavailable) -> float | None:
         self._round.checked.clear()
         self._round.drifted.clear()
-        self._round.missing_since_s.clear()
+        self._round.orphans.missing_since_s.clear()
         resources = self._list_resources()
         reporter = Reporter(self._api, self._now, len(resources))
         ends_s = self._index.clock() + limits.TOPOLOGY_RETRY_S
@@ -310,10 +302,10 @@ class _Reconcile:
 
     def _find_changed(self, due: list[Resource]) -> set[str]:
         """Return the owners of the resources that were edited, or whose objects have drifted."""
-        drifted, began_s = self._round.drifted, self._index.clock()
-        for each in (each for each in due if each.was_applied and each.version not in drifted):
-            drifted[each.version] = self._check_scope(each) is None and has_drifted(self._topology, each)
-        self._ends_s += self._index.clock() - began_s
+        drifted = self._round.drifted
+        with self._pause_deadline():
+            for each in (each for each in due if each.was_applied and each.version not in drifted):
+                drifted[each.version] = self._check_scope(each) is None and has_drifted(self._topology, each)
         return {each.owner for each in due if not each.was_applied or drifted[each.version]}
 
     def _create_user_without_secret(self, resource: Resource) -> None:
@@ -349,10 +341,7 @@ class _Reconcile:
         deleted = [*self._find_deletions(resources)]
         existing = {each.owner for each in resources}
         waiting = {
-            each
-            for each in deleted
-            if each.owner not in existing
-            and progress.missing_since_s.setdefault(each, now_s) + limits.ORPHAN_DELAY_S > self._began_s
+            each for each in deleted if each.owner not in existing and not self._orphans.is_due(each, self._began_s)
         }
         by_vhost: dict[str, list[Resource]] = {each.vhost: [] for each in deleted}
         for each in edits:
@@ -370,21 +359,22 @@ class _Reconcile:
             if progress.deferred_since_s.get(name, -math.inf) + limits.ORPHAN_DELAY_S > self._began_s:
                 continue
             self._may_act()
-            began_s, gone = (
-                self._index.clock(),
-                [each for each in deleted if each.vhost == name and each not in waiting],
-            )
-            try:
-                unsafe = apply_together(topology, topology.vhosts[name], own, gone, self._may_act)
-                self._unsafe |= unsafe
-                self._batched.update(() if unsafe else [name])
-            except ClusterUnavailable:
-                raise
-            except NotReady as error:
-                log.warning("changes_not_applied", vhost=topology.vhosts[name].about.name, reason=str(error))
-                self._unsafe |= {each.owner: error for each in own}
-            self._ends_s += self._index.clock() - began_s  # Otherwise, a slow batch could be repeated for ever.
+            gone = [each for each in deleted if each.vhost == name and each not in waiting]
+            with self._pause_deadline():
+                self._apply_batch(name, own, gone)
             yield from own
+
+    def _apply_batch(self, name: str, edits: list[Resource], gone: list[OwnedObject]) -> None:
+        vhost = self._topology.vhosts[name]
+        try:
+            unsafe = apply_together(self._topology, vhost, edits, gone, self._may_act)
+            self._unsafe |= unsafe
+            self._batched.update(() if unsafe else [name])
+        except ClusterUnavailable:
+            raise
+        except NotReady as error:
+            log.warning("changes_not_applied", vhost=vhost.about.name, reason=str(error))
+            self._unsafe |= {each.owner: error for each in edits}
 
     def _find_deletions(self, resources: list[Resource]) -> Iterator[OwnedObject]:
         """Yield the policies and bindings that are to be deleted."""
@@ -455,96 +445,27 @@ class _Reconcile:
             reason, text = "UserNotDisabled", f"The restored user {name} has no SyblineUser, and can log in: {error}"
         self._reporter.record_event(self._topology.cluster, "Warning", reason, text)
 
+    def _find_orphans(self, resources: list[Resource]) -> list[Orphan]:
+        """Return the orphans. A resource that is not allowed, or a SyblineUser that fails, replaces no deleted one."""
+        allowed = (each for each in resources if self._check_scope(each) is None)
+        with self._pause_deadline():
+            return self._orphans.find(resources, [each for each in allowed if each.owner not in self._failed_users])
+
     def _handle_due_orphans(self, resources: list[Resource]) -> float:
-        """Apply the deletion policy to broker objects whose Kubernetes resource has been gone for ORPHAN_DELAY_S.
-
-        Return the seconds until the next check. The grace period gives the watch time to report the resource's final
-        `onDelete`, and protects the object if the resource is only being recreated.
-        """
-        now_s, before = self._index.clock(), self._round.missing_since_s
-        # The reverse order of creation, so that an exchange is empty once its bindings are gone.
-        orphans = sorted(self._find_orphans(resources), key=lambda each: -KINDS.index(each.owned.kind))
-        since_s = {each.owned: before.get(each.owned, now_s) for each in orphans}
-        self._round.missing_since_s = since_s
-        self._round.reported = {owned: event for owned, event in self._round.reported.items() if owned in since_s}
-        again_s = limits.TOPOLOGY_ROUND_S
+        """Handle the orphans whose delay has passed. Return the seconds until the next check."""
+        orphans, again_s = self._find_orphans(resources), limits.TOPOLOGY_ROUND_S
+        self._orphans.remember_only(orphans)
         for orphan in orphans:
-            owned = orphan.owned
-            # The resources were listed after the reconcile began, so they were still missing after the delay.
-            wait_s = since_s[owned] + limits.ORPHAN_DELAY_S - self._began_s
-            if wait_s > 0 or (owned.kind != USER_KIND and owned.vhost not in self._batched):
+            awaits_batch = orphan.owned.kind != USER_KIND and orphan.owned.vhost not in self._batched
+            if awaits_batch or not self._orphans.is_due(orphan.owned, self._began_s):
                 again_s = min(again_s, limits.ORPHAN_DELAY_S)
-            elif self._index.clock() >= self._ends_s:
+                continue
+            if self._index.clock() >= self._ends_s:
                 return 0.0
-            else:
-                self._may_act()
-                doubt = orphan.doubt or self._inherit_doubt(owned, orphans)
-                self._handle_orphan(orphan._replace(doubt=doubt), resources)
+            self._may_act()
+            if event := self._orphans.handle(orphan, resources):
+                self._reporter.record_event(self._topology.cluster, event.type, event.reason, event.message)
         return again_s
-
-    def _find_owned_objects(self) -> dict[OwnedObject, accounts_pb2.Owner]:
-        """Return the objects that resources own, plus ownerless users whose resource was deleted."""
-        users = ((owned, self._topology.users.get(owned.key)) for owned in self._index.deleted_users(self._key))
-        return self._topology.owned() | {owned: user.owner for owned, user in users if user and not user.owner.name}
-
-    def _find_orphans(self, resources: list[Resource]) -> Iterator[_Orphan]:
-        """Yield the broker objects whose owning Kubernetes resource is missing from a watched namespace.
-
-        An object is skipped if another resource now declares it, as after a rename. A replacement SyblineUser that
-        fails to apply does not count.
-        """
-        topology = self._topology
-        located = (topology.object_reference(each) for each in resources if self._check_scope(each) is None)
-        wanted = {(each.kind, each.vhost, each.key) for each in located if each.owner not in self._failed_users}
-        edited = {each.owner for each in resources if each.kind == BINDING_KIND}  # They ask for other bindings now.
-        missing = [
-            (owned, owner, self._index.find_deletion(self._key, topology.equivalent_references(owned)))
-            for owned, owner in self._find_owned_objects().items()
-            if (owned.kind, owned.vhost, owned.key) not in wanted and owned not in topology.existing
-            if self._brokers.watches(owned.namespace)
-        ]
-        # The earliest deletion first, because its evidence may also hold for the later ones.
-        for owned, owner, seen in sorted(missing, key=lambda each: each[2].at_s if each[2] else 0.0):
-            final = seen.on_delete if seen else None
-            doubt = None if owned.owner in edited else self._find_doubt(owned, owner, seen)
-            # A restored user stays disabled, and keeps its owner for the resource that may still come.
-            if owned.kind != USER_KIND or not topology.is_from_backup(owner) or (final == "Delete" and doubt is None):
-                yield _Orphan(owned, owner, final, doubt)
-
-    def _find_doubt(self, owned: OwnedObject, owner: accounts_pb2.Owner, seen: Deletion | None) -> Doubt | None:
-        where = owned.kind, owned.namespace
-        was_deleted = seen is not None or owner == self._topology.build_waiting_owner(owner.name)
-        is_listed = where in self._listed and (was_deleted or not self._round.is_suspect[where])
-        created = seen.created if seen else self._topology.recorded_creation(owner)
-        began_s = self._index.clock()
-        doubt = self._evidence.find_doubt(*where, created, seen, is_listed=is_listed)
-        self._ends_s += self._index.clock() - began_s  # Otherwise, slow checks could leave no time to act on them.
-        return doubt
-
-    def _inherit_doubt(self, owned: OwnedObject, orphans: list[_Orphan]) -> Doubt | None:
-        """Return a doubt for a virtual host whose deletion has waited for resources that then went by accident."""
-        if owned.kind != VHOST_KIND or owned not in self._round.reported:
-            return None
-        name, users = split_claim(owned.key)[1], self._topology.users
-        for other, _, _, doubt in orphans:
-            if doubt and name in (users[other.key].vhosts if other.kind == USER_KIND else [other.vhost]):
-                return doubt._replace(reason=f"so is {other.owner}, which used it, and {doubt.reason}")
-        return None
-
-    def _handle_orphan(self, orphan: _Orphan, resources: list[Resource]) -> None:
-        topology, (owned, owner, final, doubt) = self._topology, orphan
-        try:
-            if doubt is None:
-                event = delete_or_release_orphan(topology, owned, owner, final, resources)
-            else:
-                event = retain_in_doubt(topology, owned, owner, doubt)
-            if owned.kind == USER_KIND and (doubt is None or doubt.is_final):
-                self._index.forget_deletion(self._key, owned)
-        except (Rejected, ValueError) as error:
-            event = Event("DeletionFailed", f"{owned.owner} is gone, but {owned.key} remains: {error}", "Warning")
-        if event is not None and event != self._round.reported.get(owned):
-            self._round.reported[owned] = event
-            self._reporter.record_event(topology.cluster, event.type, event.reason, event.message)
 
 
 def _is_new_user(resource: Resource) -> bool:
