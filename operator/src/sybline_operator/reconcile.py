@@ -230,7 +230,11 @@ class _Reconcile:
             children = self._apply_children(seen, missing)
         else:
             missing, children = [], self._child_conditions_while_suspended(seen)
-        plan = await_secrets(make_plan(goal, seen), missing, seen, has_certificate=self._has_certificate(seen))
+        plan = make_plan(goal, seen)
+        if isinstance(plan.step, PermitFounding) and seen.claims:  # It makes the admin Secret's login a ROOT user.
+            foreign = "; ".join(find_foreign_objects(self._api, self._wanted, is_bootstrap=True))
+            plan = make_plan(goal, seen := replace(seen, foreign_object=foreign))
+        plan = await_secrets(plan, missing, seen, has_certificate=self._has_certificate(seen))
         if self._may_act:
             plan = self._final.explain(self._restore(plan, seen))
             if self._final.is_failing:

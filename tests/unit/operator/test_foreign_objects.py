@@ -8,6 +8,7 @@ from sybline_operator.cluster.foreign_objects import list_derived_names
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
 from sybline_operator.names import FOR_CLUSTER_ANNOTATION, RESET_ADMIN_ANNOTATION, Names, plural
+from sybline_operator.planning.observation import ObservedCluster
 from sybline_operator.resource.parsing import parse_spec
 from tests.support.backup_jobs import BACKUP
 from tests.unit.operator.desired import NAMES, OWNER, wanted
@@ -132,6 +133,23 @@ def test_only_an_existing_cluster_keeps_unmarked_secrets_over_its_claims(kube: K
         str(is_kept),
     )
     assert not is_kept or conditions["TLSReady"]["status"] == "True"
+
+
+@pytest.mark.slow
+def test_an_applications_secret_bootstraps_no_cluster_on_empty_disks(
+    kube: Kube, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settle(kube)
+    add_claim(kube)
+    recreate(kube)
+    add_foreign(kube, ADMIN, data={"username": "YQ==", "password": "Yg=="})
+    monkeypatch.setattr(ObservedCluster, "is_new", lambda *_: True)  # The member reports an empty disk.
+    settle(kube)
+    seed = f"{ROOT}/configmaps/{NAMES.seed_config_map}"
+    assert (reconcile_once(kube)["Stalled"]["reason"], seed in kube.objects) == ("ForeignObject", False)
+    kube.objects[ADMIN]["metadata"]["annotations"] = {FOR_CLUSTER_ANNOTATION: "orders"}
+    settle(kube)
+    assert seed in kube.objects
 
 
 @pytest.mark.slow

@@ -1,12 +1,12 @@
 """Finds other owners' objects under the names that a cluster needs, before the operator creates the first one."""
 
 from collections.abc import Iterator
+from functools import cache
 from typing import Final
 
 from sybline_operator.cluster.claims import read_claims
 from sybline_operator.cluster.idempotent_apply import describe_foreign, is_rejection
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
-from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, certificates, console, disruption, monitoring, network
 from sybline_operator.manifests.common import Wanted, belongs_to_cluster, is_secret_for_cluster
 from sybline_operator.names import KIND
@@ -56,14 +56,17 @@ def list_derived_names(wanted: Wanted) -> Iterator[tuple[str, str, str]]:
     return ((*kind, name) for kind, name, is_needed in rows if is_needed)
 
 
-def find_foreign_objects(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
+def find_foreign_objects(api: KubernetesApi, wanted: Wanted, *, is_bootstrap: bool = False) -> Iterator[str]:
     """Yield a message for each object that has one of the derived names and another owner.
+
+    With `is_bootstrap`, the disks have turned out to be empty, so their claims vouch for no Secret.
 
     Raises:
         ApiError: the API server does not respond.
     """
     names = wanted.names
     has_workload = api.get(*_STATEFUL_SET, names.namespace, names.stateful_set) is not None
+    is_continued = cache(lambda: not is_bootstrap and _continues_a_cluster(api, wanted))
     for api_version, kind, name in list_derived_names(wanted):
         if kind == "Pod" and has_workload:
             continue  # It is that StatefulSet's, whoever owns that.
@@ -73,15 +76,11 @@ def find_foreign_objects(api: KubernetesApi, wanted: Wanted) -> Iterator[str]:
             if not is_rejection(error):
                 raise
             continue  # Each write reads the object first, and reports this.
-        if found is not None and not _may_use(api, wanted, kind, name, found):
+        if found is None or belongs_to_cluster(found, names):
+            continue
+        outlives_cluster = kind == "Secret" and name in (*names.retained_secrets, names.issued_secret)
+        if not outlives_cluster or not (is_secret_for_cluster(found, names) or is_continued()):
             yield describe_foreign(kind, name, names)
-
-
-def _may_use(api: KubernetesApi, wanted: Wanted, kind: str, name: str, found: Json) -> bool:
-    names = wanted.names
-    if kind == "Secret" and name in (*names.retained_secrets, names.issued_secret):  # These outlive a cluster.
-        return is_secret_for_cluster(found, names) or _continues_a_cluster(api, wanted)
-    return belongs_to_cluster(found, names)
 
 
 def _continues_a_cluster(api: KubernetesApi, wanted: Wanted) -> bool:
