@@ -8,13 +8,10 @@ With `--long`, the clusters have three members, and a node first dies with the p
 import argparse
 import os
 import secrets
-import signal
-import subprocess
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -24,6 +21,7 @@ from charts.generate import VERSION
 from sybline.addresses import format_amqp_url
 from sybline.client.connections.access import Access, Certificates
 from tests.e2e.backup_store import SECRET, BackupStore, backup_store
+from tests.e2e.celery_process import PRELUDE, SENDER, SLOTS, WORKER, read_notes, running
 from tests.e2e.chosen import use_or_exit
 from tests.e2e.installation import create_namespace, install_operator
 from tests.e2e.kube import Json, Kube, Unsupported, run, wait_for
@@ -34,20 +32,8 @@ from tests.e2e.stepwise import run_steps
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.needs import MUST_RUN
 
-SLOTS: Final = 2
-APPLICATION: Final = """
-import itertools, os, time
-from celery import Celery
-import sybline.celery
-
-app = Celery("tasks", broker=os.environ["BROKER"])
-app.conf.broker_use_ssl = {"ca_certs": "ca.crt", "server_hostname": os.environ["HOST"]}
-sybline.celery.setup(app)
-app.conf.update(worker_enable_remote_control=False, worker_prefetch_multiplier=1, broker_connection_max_retries=None)
-
-def note(what, number):
-    with open(what, "a") as file:
-        file.write(f"{number}\\n")
+TASKS: Final = """
+import itertools
 
 @app.task(name="job")
 def job(number):
@@ -66,8 +52,6 @@ def send():
             note("confirmed", number)
         time.sleep(0.25)
 """
-WORKER: Final = ("-m", "celery", "-A", "tasks", "worker", f"-c{SLOTS}", "--without-gossip", "--without-mingle")
-SENDER: Final = ("-c", "import tasks; tasks.send()")
 
 
 @dataclass(frozen=True)
@@ -77,32 +61,11 @@ class Application:
     directory: Path
 
     def noted(self, what: str) -> list[int]:
-        file = self.directory / what
-        return [int(line) for line in file.read_text().split()] if file.exists() else []
+        return [int(each) for each in read_notes(self.directory, what)]
 
-    @contextmanager
-    def running(self, life: Life, arguments: tuple[str, ...]) -> Iterator[None]:
+    def running(self, life: Life, arguments: tuple[str, ...]) -> AbstractContextManager[None]:
         url = format_amqp_url(life.addresses("amqp")[0], ADMIN, ADMIN_PASSWORD, has_tls=True)
-        trust = life.trust()
-        (self.directory / "ca.crt").write_bytes(trust.ca)
-        with (self.directory / "log").open("a") as log:
-            process = subprocess.Popen(
-                [sys.executable, *arguments],
-                cwd=self.directory,
-                env={"BROKER": url, "HOST": trust.host, "C_FORCE_ROOT": "1"},
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
-        try:
-            yield
-        except BaseException:  # The log helps to explain any failure.
-            print((self.directory / "log").read_text()[-3_000:], flush=True)
-            raise
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+        return running(self.directory, arguments, url, life.trust())
 
 
 def install(life: Life, store: BackupStore, replicas: int, **more: Json) -> None:
@@ -241,7 +204,7 @@ def main() -> int:
         operator = os.environ.get("SYBLINE_E2E_OPERATOR_IMAGE", f"sybline-operator:{VERSION}")
         install_operator(old.kube, operator, image, f"watchNamespaces={{{old.kube.namespace},{new.kube.namespace}}}")
         application = Application(Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        (application.directory / "tasks.py").write_text(APPLICATION)
+        (application.directory / "tasks.py").write_text(PRELUDE + TASKS)
         steps = {
             "install": lambda: install(old, store, replicas),
             "a node dies with a backup's pod": lambda: lose_node_of_backup(old),

@@ -8,14 +8,12 @@ import argparse
 import json
 import os
 import secrets
-import signal
-import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -28,6 +26,7 @@ from sybline.v1 import vhosts_pb2
 from sybline_operator import limits
 from sybline_operator.resource.definitions import build_crds
 from tests.e2e.backup_store import SECRET, await_backup, backup_store, request_backup
+from tests.e2e.celery_process import PRELUDE, SENDER, WORKER, read_notes, running
 from tests.e2e.chosen import use_or_exit
 from tests.e2e.declared import Team, administrator, can_log_in
 from tests.e2e.installation import (
@@ -58,21 +57,9 @@ RESOURCES: Final = {  # Each asks for the deletion of its object, so that a mist
     ("SyblinePolicy", "audit"): {"pattern": "^audit$", "definition": {"max-length": 1_000}},
     ("SyblineUser", "app"): {"celery": ["celery"], "publish": ["*"]},
 }
-SLOTS: Final = 2
 DISCOVERY_S: Final = 35.0  # Kubernetes' garbage collector learns of a new CRD within 30 s.
-APPLICATION: Final = """
-import os, time, uuid
-from celery import Celery
-import sybline.celery
-
-app = Celery("tasks", broker=os.environ["BROKER"])
-app.conf.broker_use_ssl = {"ca_certs": "ca.crt", "server_hostname": os.environ["HOST"]}
-sybline.celery.setup(app)
-app.conf.update(worker_enable_remote_control=False, worker_prefetch_multiplier=1, broker_connection_max_retries=None)
-
-def note(what, name):
-    with open(what, "a") as file:
-        file.write(f"{name}\\n")
+TASKS: Final = """
+import uuid
 
 @app.task(name="job")
 def job(name):
@@ -90,8 +77,6 @@ def send():
             note("confirmed", name)
         time.sleep(0.25)
 """
-WORKER: Final = ("-m", "celery", "-A", "tasks", "worker", f"-c{SLOTS}", "--without-gossip", "--without-mingle")
-SENDER: Final = ("-c", "import tasks; tasks.send()")
 
 
 class Run:
@@ -103,8 +88,8 @@ class Run:
         self._manifest = directory / "install.yaml"
         text = MANIFEST.read_text().replace(f"image: sybline-operator:{VERSION}", f"image: {operator_image}")
         self._manifest.write_text(text.replace(f'"sybline:{VERSION}"', f'"{life.image}"'))
-        (directory / "tasks.py").write_text(APPLICATION)
-        self._installed_s, self._audited = 0.0, 0
+        (directory / "tasks.py").write_text(PRELUDE + TASKS)
+        self._crd_uids, self._installed_s, self._audited = "", 0.0, 0
 
     # --- installing ---
     def install_by_helm(self) -> None:
@@ -121,7 +106,9 @@ class Run:
     def _await_crds(self) -> None:
         listing = ("get", ",".join(CRDS), "-o", "json")
         wait_for("the CRDs are served", lambda: bool(self.kube.kubectl(*listing)), deadline_s=SETTLED_S)
-        self._installed_s = time.monotonic()
+        uids = run(["kubectl", "get", "crd", *CRDS, "-o", "jsonpath={.items[*].metadata.uid}"])
+        if uids != self._crd_uids:
+            self._crd_uids, self._installed_s = uids, time.monotonic()
 
     def cluster_spec(self) -> Json:
         tenants = [{"namespace": self.team.kube.namespace, "prefix": ""}]
@@ -152,34 +139,13 @@ class Run:
 
     # --- the application ---
     def noted(self, what: str) -> list[str]:
-        file = self._directory / what
-        return file.read_text().split() if file.exists() else []
+        return read_notes(self._directory, what)
 
-    @contextmanager
-    def _running(self, arguments: tuple[str, ...]) -> Iterator[None]:
-        login, trust = self.team.kube.secret("app"), self.life.trust()
+    def _running(self, arguments: tuple[str, ...]) -> AbstractContextManager[None]:
+        login = self.team.kube.secret("app")
         address = self.life.node_addresses(self.kube.get("service", "outside")["spec"]["ports"][0]["nodePort"])[0]
         url = format_amqp_url(address, login["SYB_USER"], login["SYB_PASSWORD"], has_tls=True)
-        (self._directory / "ca.crt").write_bytes(trust.ca)
-        with (self._directory / "log").open("a") as log:
-            process = subprocess.Popen(
-                [sys.executable, *arguments],
-                cwd=self._directory,
-                env={"BROKER": url, "HOST": trust.host, "C_FORCE_ROOT": "1"},
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
-        try:
-            yield
-            assert process.poll() is None, f"{arguments} has exited"
-        except BaseException:  # The log helps to explain any failure.
-            print((self._directory / "log").read_text()[-3_000:], flush=True)
-            raise
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+        return running(self._directory, arguments, url, self.life.trust())
 
     def _await_more_jobs(self) -> None:
         wanted = len(self.noted("confirmed")) + 10
