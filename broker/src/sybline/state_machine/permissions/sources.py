@@ -27,7 +27,18 @@ def find_dramatiq_source(vhost: Vhost, queue: Queue) -> Queue | None:
     return vhost.queues.get(queue.name.rpartition(".")[0]) if is_dramatiqs else None
 
 
-def list_source_queues(vhost: Vhost, queue: Queue) -> list[Queue]:
+def list_restricting_sources(vhost: Vhost, queue: Queue) -> list[Queue]:
+    """Return the nearest sources of a queue that have a list of consumers, by name. A source may have one itself."""
+    found, pending, seen = list[Queue](), [queue], {queue}
+    while pending:
+        for source in _list_source_queues(vhost, pending.pop()):
+            if source not in seen:
+                seen.add(source)
+                (pending if source.consumers is None else found).append(source)
+    return sorted(found, key=lambda source: source.name)
+
+
+def _list_source_queues(vhost: Vhost, queue: Queue) -> list[Queue]:
     """Return the existing sources of a queue. An ordinary `NAME-dlq` has one too, if `NAME` dead-letters to it."""
     namesake = vhost.queues.get(queue.name.removesuffix(limits.DEAD_LETTER_SUFFIX), queue)
     if namesake is not queue and namesake.options.dead_letter_routing_key == queue.name:

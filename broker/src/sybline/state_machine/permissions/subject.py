@@ -14,7 +14,7 @@ from sybline.state_machine.accounts.grants import Grant, Grants
 from sybline.state_machine.accounts.roles import DENY, ROOT, Rule
 from sybline.state_machine.accounts.users import TokenUser, User
 from sybline.state_machine.permissions.actions import KEY_ACTIONS, NAMED_ACTIONS, QUEUE_ACTIONS, Action
-from sybline.state_machine.permissions.sources import find_dramatiq_source, list_source_queues, list_sources
+from sybline.state_machine.permissions.sources import find_dramatiq_source, list_restricting_sources, list_sources
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
 from sybline.state_machine.state import State
@@ -174,7 +174,7 @@ class Subject(Struct, gc=False):
         """Check a queue's list of consumers or, if it has none, those of its sources (A-5)."""
         if queue.consumers is not None:
             return self.check_access_list(action, queue.name, queue.consumers)
-        for source in list_source_queues(self.vhost, queue) if self.inherits_lists else ():
+        for source in list_restricting_sources(self.vhost, queue) if self.inherits_lists else ():
             if rejected := self.check_access_list(action, source.name, source.consumers):
                 return rejected if self.names_lists else forbidden(action, queue.name)
         return None

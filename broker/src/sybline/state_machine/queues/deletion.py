@@ -5,7 +5,7 @@ from typing import Final
 from sybline import limits
 from sybline.jobs.frameworks import DRAMATIQ_SUFFIXES
 from sybline.state_machine import versions
-from sybline.state_machine.permissions.sources import list_source_queues
+from sybline.state_machine.permissions.sources import list_restricting_sources
 from sybline.state_machine.queues import removal, ttl
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES
@@ -50,7 +50,7 @@ def delete_with_empty_dead_letter_queue(state: State, queue: Queue, reason: str 
 def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> None:
     """Remove a queue with its bindings, consumers and messages."""
     vhost = state.vhosts[queue.vhost]
-    if queue.consumers is not None and state.version >= versions.INHERITED_LISTS:
+    if state.version >= versions.INHERITED_LISTS:
         _pass_on_consumers(vhost, queue)
     vhost.routing.unbind_all(queue)
     vhost.exchanges.unbind_queue(queue, state.now_ms)
@@ -71,10 +71,13 @@ def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> N
     state.waits.wake(ROUTES)
 
 
-def _pass_on_consumers(vhost: Vhost, source: Queue) -> None:
+def _pass_on_consumers(vhost: Vhost, deleted: Queue) -> None:
     """Keep the failed and delayed jobs restricted that outlive their queue (A-5)."""
-    names = (source.name + each for each in (limits.DEAD_LETTER_SUFFIX, *DRAMATIQ_SUFFIXES))
-    for queue in filter(None, map(vhost.queues.get, names)):
-        if queue.total and queue.consumers is None and source in list_source_queues(vhost, queue):
+    for suffix in (limits.DEAD_LETTER_SUFFIX, *DRAMATIQ_SUFFIXES):
+        queue = vhost.queues.get(deleted.name + suffix)
+        if queue is None or queue.consumers is not None:
+            continue
+        letters = vhost.queues.get(queue.name + limits.DEAD_LETTER_SUFFIX, queue)
+        if (queue.total or letters.total) and (sources := list_restricting_sources(vhost, queue)):
             queue.mark_dirty()
-            queue.consumers = source.consumers
+            queue.consumers = sources[0].consumers

@@ -129,6 +129,17 @@ def test_failed_jobs_stay_restricted_when_their_queue_is_deleted(log):
     assert list_unreadable(log, peeker(log)) == {"salaries-dlq", "salaries.XQ"}
 
 
+@pytest.mark.parametrize("deleted", [(), ("salaries",), ("salaries.XQ",), ("salaries", "salaries.XQ")])
+def test_list_of_consumers_covers_the_dead_letters_of_failed_jobs(log, deleted):
+    log.do(c.AddDeadLetterQueue(log.root, "salaries.XQ"))
+    log.publish("salaries.XQ")
+    log.reject_all("salaries.XQ")
+    log.do(c.SetQueueAccess(log.root, "salaries", (), ("root",)))
+    for name in deleted:
+        log.do(c.DeleteQueue(log.root, name))
+    assert "salaries.XQ-dlq" in list_unreadable(log, peeker(log))
+
+
 def test_list_of_producers_covers_the_delayed_jobs_of_dramatiq(log):
     user = log.user("sender", "PRODUCER")
     log.do(c.SetQueueAccess(log.root, "salaries", ("root",), ()))
