@@ -96,18 +96,21 @@ class _Ranges:
     def remember(self, scope: int, start: int, end: int, now_ms: int) -> None:
         """Add a range, merging it with those that it overlaps, and with the newest one if it continues that."""
         overlaps = self._find_overlaps(scope, start, end)
-        at, last = overlaps.start, overlaps.stop - 1
+        at, last, newest = overlaps.start, overlaps.stop - 1, self._serial
         if overlaps:
             start, end = min(start, self.positions[at]), max(end, self.positions[last] + self.counts[last])
             self.ids -= sum(self.counts[at : last + 1])
+            has_newest = newest in self.serials[at : last + 1]
             for column in self._columns:
                 del column[at : last + 1]
+            if has_newest:
+                newest = max(self.serials, default=0)
         continues = (
             at > 0
             and self.positions[at - 1] + self.counts[at - 1] == start
             and self.scopes[at - 1] == scope
             and self.times[at - 1] // _GRAIN_MS == now_ms // _GRAIN_MS
-            and self.serials[at - 1] == (max(self.serials) if overlaps else self._serial)
+            and self.serials[at - 1] == newest
         )
         self.ids, self.last_ms, self._serial = self.ids + end - start, now_ms, self._serial + 1
         if continues:

@@ -14,6 +14,7 @@ from sybline.state_machine.queues.structures.states import LATE_ACK_STATES, READ
 from sybline.state_machine.state import State
 
 _TARGETS_MAX: Final = 100  # A late ack looks for its dead letters in this many queues.
+_SEARCHES_MAX: Final = 50_000  # The most ranges times queues. Each search takes about 2 us.
 
 
 class DeadLetter(NamedTuple):
@@ -45,14 +46,14 @@ def find_dead_letters(state: State, queue: Queue, consumer: bytes, ranges: Seque
     if not ranges or state.version < versions.LATE_ACKS_OF_DEAD_LETTERS:
         return []
     found = [each for ids in ranges if queue.parked.messages for each in _find_parked(queue, consumer, ids)]
-    for target in _list_targets(state, queue):
+    for target in _list_targets(state, queue)[: 1 + _SEARCHES_MAX // len(ranges)]:
         for ids in ranges:
             for position, key in target.moves.positions_with_keys(ids.position, ids.position + ids.count):
                 info = target.moves.dead_letter_info_of(position)
                 is_own = info is not None and info.queue == queue.name and _is_same_consumer(info.holder, consumer)
                 if is_own and target.leased.at(key) is None:
                     found.append(DeadLetter(position, target, key))
-    return found
+    return list(dict.fromkeys(found))  # One that has returned to its queue and is parked there is found twice.
 
 
 def _is_same_consumer(holder: bytes, consumer: bytes) -> bool:
