@@ -12,9 +12,13 @@ from pathlib import Path
 import grpc
 import pytest
 
+from sybline.client.connections.access import Access
+from sybline.console.gateway import Gateway, UserSession
+from sybline.console.members import fetch_members_overview
 from sybline.v1 import admin_pb2 as admin
 from sybline.v1 import admin_pb2_grpc
 from tests.support.admin_cli import members, membership, run_members
+from tests.support.backups import Store, succeeded
 from tests.support.channels import open_channel
 from tests.support.client import logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, SYBLINE, Cluster, Member
@@ -155,6 +159,43 @@ async def test_forced_recovery_from_one_member_keeps_its_messages_and_old_member
         status, text = await cluster.http_get(old.id, "/readyz")
         assert status == 503
         assert "no leader is known" in text, "it is alone, in a cluster that is gone"
+
+
+async def test_joining_member_and_restored_backup_have_what_the_replay_after_a_gap_has_kept(tmp_path: Path) -> None:
+    async def check_recovered(address: str) -> None:
+        gateway = Gateway(Access((address,), "", ""))
+        session = UserSession(gateway, await gateway.log_in(ADMIN, ADMIN_PASSWORD))
+        assert (await fetch_members_overview(session))["recovery"] == {"lost_entries": 1, "kept_messages": 2}
+        await gateway.close()
+        async with await logged_in(address) as client:
+            assert await client.drain("orders") == [b"before", b"after"]
+            assert await client.drain("amq.recovered") == [b"first", b"second"]
+
+    store = Store(str(tmp_path / "backups"))
+    with Cluster(tmp_path / "damaged", members=1) as cluster, Cluster(tmp_path / "restored", members=1) as restored:
+        await cluster.start_and_wait()
+        async with await logged_in(cluster[1].address) as client:
+            await client.create_queue("orders")
+            await client.publish("orders", b"before")
+            await client.create_queue("invoices")
+            for queue, body in (("invoices", b"first"), ("invoices", b"second"), ("orders", b"after")):
+                await client.publish(queue, body)
+        cluster.kill_all()
+        [log] = cluster[1].data_dir.rglob("log-*")
+        log.write_bytes(log.read_bytes().replace(b"invoices", b"invoicez", 1))
+        [command] = COMMAND.findall(recover(str(cluster[1].data_dir)).stdout)
+        assert recover(*command.split()[1:]).returncode == 0
+        await cluster.start_and_wait()
+        await store.backup(cluster)
+        succeeded(await store.restore(restored[1]))
+        restored.start()
+        joiner = cluster.add_joiner()
+        joiner.start()
+        await members(cluster[1].address, "add", joiner.peer_address)
+        await cluster.wait_serving(joiner.id)
+        await check_recovered(joiner.address)
+        await restored.wait_serving(1)
+        await check_recovered(restored[1].address)
 
 
 def content(directory: Path) -> dict[str, bytes]:

@@ -63,6 +63,10 @@ async def test_console_shows_scrubbing_and_lost_messages(page: Page) -> None:
     shown = {"has_leader": True, "members": [{"name": "a", "ready": True, "integrity": {"lost_messages": 1}}]}
     script = "async (data) => (await import('/assets/members.js')).verdict(data)"
     assert (await page.evaluate(script, shown))[:2] == ["bad", "Some messages have no good copy left."]
+    shown |= {"members": [{"name": "a", "ready": True}], "recovery": {"lost_entries": 1, "kept_messages": 2}}
+    tone, headline, explanation = await page.evaluate(script, shown)
+    assert (tone, headline) == ("warn", "Messages that a recovery could not place: 2.")
+    assert explanation.startswith("A recovery has lost 1 of the log's entries.")
 
 
 async def test_console_shows_member_failures_and_their_impact(page: Page, cluster: Cluster) -> None:

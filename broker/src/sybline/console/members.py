@@ -15,7 +15,7 @@ _TRANSFER_FIRST: Final = "Transfer leadership before stopping it"
 
 
 async def fetch_members_overview(session: UserSession) -> Shown:
-    """Return the members, the last backup and whether there is a leader.
+    """Return the members, the last backup, what recoveries have lost, and whether there is a leader.
 
     Without a leader, the membership comes from one member's local view. The calls run concurrently, so that their
     timeouts do not add up.
@@ -27,9 +27,10 @@ async def fetch_members_overview(session: UserSession) -> Shown:
     # Retrieve the exception, or asyncio logs it.
     by_leader.add_done_callback(lambda task: task.cancelled() or task.exception())
     own = await _list_members(session, own_view=True)
-    states, verdicts, _ = await asyncio.gather(
+    states, verdicts, recovery, _ = await asyncio.gather(
         _fetch_all_statuses(session, own),
         asyncio.gather(*(_may_stop(session, one.member.id) for one in own.members)),
+        _describe_recoveries(session),
         asyncio.wait({by_leader}),
     )
     has_leader = by_leader.exception() is None
@@ -39,7 +40,17 @@ async def fetch_members_overview(session: UserSession) -> Shown:
         _member_to_json(one, states.get(one.member.id), stoppable.get(one.member.id, admin.MayStopResponse()))
         for one in view.members
     ]
-    return {"members": members, "has_leader": has_leader, "backup": _describe_newest_backup(states.values())}
+    backup = _describe_newest_backup(states.values())
+    return {"members": members, "has_leader": has_leader, "backup": backup, "recovery": recovery}
+
+
+async def _describe_recoveries(session: UserSession) -> Shown | None:
+    """Return the log entries that recoveries have lost and the messages that they have kept, or None if unknown."""
+    try:
+        lost: admin.ListLostMessagesResponse = await session.call("ListLostMessages", admin.ListLostMessagesRequest())
+    except grpc.aio.AioRpcError:  # It needs a leader, and more rights than the rest of the page.
+        return None
+    return {"lost_entries": lost.lost_entries, "kept_messages": sum(each.messages for each in lost.kept)}
 
 
 def _describe_newest_backup(states: Iterable[admin.MemberStatusResponse]) -> Shown | None:

@@ -16,7 +16,7 @@ function expiry(seconds) {
 }
 
 /** Summarize the cluster's health and how many more failures it tolerates: [tone, headline, explanation]. */
-export function verdict({ members, has_leader: hasLeader }) {
+export function verdict({ members, has_leader: hasLeader, recovery }) {
   if (!members.length) return ["good", "The cluster is available.", "You have no permission to list its members."];
   const list = (some) => some.map((one) => `${one.name} is ${one.state.toLowerCase()}`).join(" and ");
   if (!hasLeader) {
@@ -43,15 +43,21 @@ export function verdict({ members, has_leader: hasLeader }) {
     ];
   if (having("damaged_files"))
     return ["warn", `Data is damaged on ${having("damaged_files")}.`, "Members repair it from the good copies."];
-  return [
-    "good",
-    "All members are ready.",
+  const entries = recovery?.lost_entries,
+    lost = entries ? `A recovery has lost ${count(entries)} of the log's entries.` : "";
+  if (recovery?.kept_messages)
+    return [
+      "warn",
+      `Messages that a recovery could not place: ${count(recovery.kept_messages)}.`,
+      `${lost} The command sybline lost-messages shows where the messages are kept.`,
+    ];
+  const tolerance =
     members.length === 1
       ? "There is only one member: if it fails, the cluster is unavailable."
       : spare > 0
         ? `The cluster tolerates ${failures(spare)} without data loss.`
-        : "The cluster tolerates no member failure.",
-  ];
+        : "The cluster tolerates no member failure.";
+  return ["good", "All members are ready.", `${tolerance} ${lost}`.trim()];
 }
 
 /** Return a member's alarms, including certificates that expire soon. */
