@@ -80,8 +80,7 @@ broken.apply_async(expires=4).get(propagate=False)
 app.send_task("typo").get(propagate=False)
 """
         assert await app.run(program) == "False True"
-        (unsent,) = await peek(app, address, "small-dlq", 1)
-        assert "retry could not be sent" in unsent.error
+        await app.wait(lambda: len(app.notes("retried")) == 2, "a retry has passed the limit of its own queue")
         failed, unknown = await peek(app, address, "jobs-dlq", 2)
         assert (failed.error, unknown.error) == ("LookupError: secret", "NotRegistered: 'typo'")
         assert "in broken" in failed.frames[0]

@@ -157,6 +157,8 @@ class Model(Messages):
         exchange, key = command.destination(number)
         if exchange != LATER:
             return [each for each in self.route(exchange, key) if each not in self._passed_over]
+        if not self.route(exchange, key):
+            return []
         options = QueueFeatures(dead_letter_exchange=LATER, drop_unroutable_dead_letters=True)
         return [self.queues.setdefault(HELD, Queue(HELD, 10_000_000, 0, -1, "", options=options))]
 

@@ -46,7 +46,7 @@ class Subscriptions:
         if process in self._process_ends_ms:
             self._process_ends_ms[process] = self._messages.now_ms + limits.SUBSCRIPTION_MS
 
-    def _end(self, queue: Queue, subscription: Subscription, *, is_member_lost: bool = False) -> None:
+    def _end(self, queue: Queue, subscription: Subscription, *, kept_ms: int | None = None) -> None:
         queue.subscriptions.remove(subscription)
         if queue.subscriptions:
             return
@@ -55,8 +55,8 @@ class Subscriptions:
         }
         if not (queue.options.exclusive or queue.options.auto_delete):
             self.use(queue)
-        elif is_member_lost and routes == {("", queue.name)}:
-            queue.idle_until_ms = self._messages.now_ms + (queue.options.expires_ms or limits.REPLY_QUEUE_KEPT_MS)
+        elif kept_ms is not None and (queue.options.expires_ms or kept_ms) and routes == {("", queue.name)}:
+            queue.idle_until_ms = self._messages.now_ms + (queue.options.expires_ms or kept_ms)
         else:
             self._retire(queue)
 
@@ -88,10 +88,10 @@ class Subscriptions:
             del self._process_ends_ms[process]
         for queue, each in self._all():
             if each.consumer[-_PROCESS_BYTES:] in silent:
-                self._end(queue, each, is_member_lost=True)
+                self._end(queue, each, kept_ms=limits.REPLY_QUEUE_KEPT_MS)
         for queue, each in self._all():
             if 0 < each.ends_ms <= now_ms:
-                self._end(queue, each)
+                self._end(queue, each, kept_ms=0)
         for queue in list(self._messages.queues.values()):
             if not queue.subscriptions and 0 < queue.idle_until_ms <= now_ms:
                 is_due = any(each.due_ms <= self._messages.timer_ms for each in queue.in_state(SCHEDULED))

@@ -13,9 +13,12 @@ from dramatiq.results import ResultFailure, Results
 from dramatiq.results.backends import StubBackend
 from pika.exceptions import StreamLostError
 
-from sybline.dramatiq import orphans, publishing
+from sybline.dramatiq import publishing
+from sybline.replication.pressure import Resource, ResourceAlarm
+from sybline.state_machine import table_shares
 from tests.support.dramatiq_apps import peek, queue, serving, work_until, working
 from tests.support.python_client import connect
+from tests.support.table_shares import limit_table
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -82,7 +85,7 @@ HOOKS = ("after_process_message", "before_ack", "after_ack")
 
 
 @pytest.mark.parametrize("sender", ["on_success", "on_failure", "on_retry_exhausted", "pipe_target", *HOOKS])
-async def test_job_whose_follower_is_rejected_is_a_dead_letter_with_its_own_result(sender: str) -> None:
+async def test_follower_waits_for_room_and_passes_an_alarm(sender: str) -> None:
     fails, backend = sender in ("on_failure", "on_retry_exhausted"), StubBackend()
     own = type("Own", (dramatiq.Middleware,), {sender: lambda *_, **__: follower.send()})()
     async with (
@@ -94,18 +97,48 @@ async def test_job_whose_follower_is_rejected_is_a_dead_letter_with_its_own_resu
         await admin.update_queue("full", max_messages=1)
         options = {} if sender in HOOKS else {sender: follower.message().asdict() if "pipe" in sender else "follower"}
         send = dramatiq.actor(job, broker=broker, max_retries=0).send_with_options
-        message = await asyncio.to_thread(send, kwargs={"fails": fails}, **options)
+        await asyncio.to_thread(send, kwargs={"fails": fails}, **options)
+        amqp.api.log.short = ResourceAlarm(1, Resource.DISK)
         async with working(broker, queues={"default"}):
+            await wait_for(lambda: queue(amqp, "full").counters.refused.get("queue_full", 0) > 1, what="nacks")
+            await admin.update_queue("full", max_messages=2)
             await wait_for(lambda: not (queue(amqp).ready or queue(amqp).leased), what="the job has ended")
-        [dead] = await peek(amqp, "default.XQ")
-        assert ("no such order" if fails else "the actor has succeeded") in dead.error
-        assert fails or backend.get_result(message) == "charged"
+        assert (queue(amqp, "full").ready, queue(amqp, "default.XQ").ready) == (2, fails)
 
 
-async def test_job_whose_callback_is_unknown_is_a_dead_letter() -> None:
+@pytest.mark.parametrize("cause", ["unknown", "rejected"])
+async def test_callback_that_cannot_be_sent_is_a_failed_job_of_its_own(cause: str) -> None:
+    async with serving(Callbacks()) as (amqp, broker), connect(amqp.api) as admin:
+        charge = dramatiq.actor((ran := list[int]()).append, actor_name="charge", broker=broker, on_success="ship")
+        if cause == "rejected":  # The queue is declared with other arguments.
+            await (await amqp.channel()).call("queue.declare", queue="later", durable=True)
+            dramatiq.actor(job, actor_name="ship", queue_name="later", broker=broker)
+        await asyncio.to_thread(charge.send, 1)
+        async with working(broker, queues={"default"}):
+            await wait_for(lambda: queue(amqp, "default.XQ").ready, what="the failed job")
+            [dead] = await peek(amqp, "default.XQ")
+            assert ("ship" if cause == "unknown" else "later") in dead.error
+            if cause == "unknown":
+                dramatiq.actor(job, actor_name="ship", queue_name="later", broker=broker)
+            else:
+                await admin.delete_queue("later")
+            await admin.redrive_jobs("default", job_state="failed")
+            await wait_for(lambda: queue(amqp, "later") and queue(amqp, "later").ready, what="the callback")
+        assert ran == [1]
+
+
+async def test_full_table_of_keys_fails_a_call_with_its_cause_and_lets_a_callback_wait(monkeypatch, caplog) -> None:
     async with serving(Callbacks()) as (amqp, broker):
-        await asyncio.to_thread(dramatiq.actor(job, broker=broker, on_success="missing").send)
-        await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
+        limit_table(amqp.api.log, monkeypatch, table_shares.TIMED_UNIQUE_KEYS, 1)
+        dramatiq.actor(job, actor_name="ship", broker=broker, unique=True, unique_for="1h")
+        charge = dramatiq.actor(job, broker=broker, unique=True, unique_for="1h", on_success="ship")
+        await asyncio.to_thread(charge.send, 1)
+        with pytest.raises(dramatiq.ConnectionClosed, match="timed unique keys"):
+            await asyncio.to_thread(charge.send, 2)
+        async with working(broker):
+            await wait_for(lambda: "until the broker has room" in caplog.text, what="the wait")
+            limit_table(amqp.api.log, monkeypatch, table_shares.TIMED_UNIQUE_KEYS, 2)
+            await wait_for(lambda: queue(amqp).counters.settled == 2, what="both jobs")
 
 
 async def test_callback_outlasts_the_send_timeout_and_any_number_of_lost_connections(monkeypatch) -> None:
@@ -124,22 +157,3 @@ async def test_callback_outlasts_the_send_timeout_and_any_number_of_lost_connect
         async with working(broker, queues={"default"}):
             await wait_for(lambda: not (queue(amqp).ready or queue(amqp).leased), what="the ack")
         assert (queue(amqp, "later").ready, queue(amqp, "default.XQ").ready) == (1, 0)
-
-
-def test_hanging_backend_neither_stops_the_consumer_nor_keeps_an_orphan() -> None:
-    is_back, is_done, consumer = threading.Event(), threading.Event(), Mock()
-    consumer.broker.middleware = [Results(backend=StubBackend())]
-    consumer.connection.add_callback_threadsafe = lambda call: (call(), is_done.set())
-    leases = Mock(end_orphan=lambda *_: is_back.wait(HANG_S))
-    declare, call_later = consumer.channel._impl.queue_declare, consumer.connection.call_later
-    orphans.OrphanPoller(consumer, leases).start()
-    poll, [on_return] = call_later.call_args.args[1], consumer.channel.add_on_return_callback.call_args.args
-    on_return(None, Mock(exchange="amq.sybline.orphans", routing_key="jobs", reply_text="7"), Mock(), b"")
-    on_deadline = call_later.call_args.args[1]
-    poll()
-    on_deadline()
-    is_back.set()
-    is_done.wait(HANG_S)
-    poll()
-    claim = {"queue": "jobs", "done": 7}
-    assert [each.kwargs["arguments"] for each in declare.mock_calls] == [claim | {"released": True}, claim, None]

@@ -160,6 +160,7 @@ class ContentReader:
         properties = payload[CONTENT_HEAD.size :]
         if properties != self._last_properties:
             self._read_properties(properties)
+        self._intake.producer = self._numbering[0]
         if self._size + len(self._headers) > self._message_bytes_max:
             raise precondition_failed(
                 f"message size {self._size + len(self._headers)} is larger than configured max size "

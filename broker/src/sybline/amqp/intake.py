@@ -2,7 +2,7 @@
 
 Small amounts are always allowed. Beyond that, reading pauses until the connection gets a reservation of the member's
 receive memory. The reservation is released after each commit, so that busy publishers take turns. No large message is
-started during a resource alarm.
+started during a resource alarm, except for a job's follow-up.
 """
 
 import asyncio
@@ -34,6 +34,7 @@ class InputBackpressure:
         self._share_bytes = api_context.request_bytes_max
         self.waiting_bytes = 0  # Frames and messages that will be handled without further input.
         self.incomplete_bytes = 0  # Bodies and transactions that need further input.
+        self.producer = b""  # That of the latest message, if it is numbered.
         self._is_blocked = False  # The cluster accepts no publishes.
         self._share: Reservation | None = None
         self._share_since_s = self._progress_s = 0.0
@@ -91,13 +92,13 @@ class InputBackpressure:
     def _hold_reservation(self, share: Reservation | None) -> None:
         self._share, self._has_progressed = share, False
         self._share_since_s = self._progress_s = self._now_s()
-        if self.incomplete_bytes and self._publisher.find_block_reason() is not None:
+        if self.incomplete_bytes and self._publisher.find_block_reason(self.producer) is not None:
             self.release()
 
     async def _reserve(self) -> None:
         while self._share is None:  # This ends with the connection. Those who hold the shares have a deadline.
             if self.incomplete_bytes:
-                await self.wait_while_blocked()
+                await self.wait_while_blocked(self.producer)
             with suppress(Overloaded):
                 within_s = limits.AMQP_UPLOAD_S_MAX
                 self._hold_reservation(
@@ -106,10 +107,10 @@ class InputBackpressure:
         self._reserving = None
         self.update()
 
-    async def wait_while_blocked(self) -> bool:
-        """Wait until the cluster accepts publishes (Z-5) or the connection closes. Return whether it had to wait."""
+    async def wait_while_blocked(self, producer: bytes) -> bool:
+        """Wait until the cluster accepts this producer's publishes (Z-5), and return whether it had to wait."""
         has_waited = False
-        while (blocker := self._publisher.find_block_reason()) is not None:
+        while (blocker := self._publisher.find_block_reason(producer)) is not None:
             has_waited = True
             self._set_blocked(methods.ConnectionBlocked(to_call_error(blocker, 0.0).text))
             await asyncio.sleep(RETRY_S)  # Alarms have no notification.

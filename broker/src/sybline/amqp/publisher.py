@@ -275,7 +275,7 @@ class AmqpPublisher:
         now_s = self._context.api_context.clock.monotonic_s
         until_s = now_s() + limits.CALL_DEADLINE_S_DEFAULT
         while True:
-            if await self._intake.wait_while_blocked():
+            if await self._intake.wait_while_blocked(batch.messages[0].producer):
                 until_s = now_s() + limits.CALL_DEADLINE_S_DEFAULT
             outcome = await self._store(batch)
             if isinstance(outcome, PublishBlocked):  # The alarm began while it waited for memory.

@@ -86,7 +86,7 @@ class Transaction:
             and (verdict == "requeue" or machine.ack_frees_needed_room(queue, added))
         ]
         if needed or keyed:
-            await self._intake.wait_while_blocked()  # The message must be able to follow at once.
+            await self._intake.wait_while_blocked(b"")  # The message must be able to follow at once.
             await self._settle(needed, has_failed)
         if not has_failed():
             for owner in keyed:

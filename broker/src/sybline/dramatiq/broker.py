@@ -26,6 +26,7 @@ from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, read_send_timeout
 from sybline.client.amqp_workers.producers import ProducerPool
 from sybline.client.amqp_workers.resuming import Resumer, read_resume_options
+from sybline.dramatiq import unsent_links
 from sybline.dramatiq.connections import WatchedConsumer, abandon, connect, set_default_tls, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
 from sybline.dramatiq.headers import build_headers, delivered_headers, is_worker_consumer, remaining_age_ms
@@ -104,7 +105,14 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             self._resumers.setdefault(process, resumer)  # The thread of another queue may have been first.
         return self._resumers[process]
 
+    def get_actor(self, actor_name: str) -> Any:
+        return (
+            unsent_links.create_actor(self) if actor_name == unsent_links.ACTOR_NAME else super().get_actor(actor_name)
+        )
+
     def declare_actor(self, actor: Any) -> None:
+        if actor.actor_name == unsent_links.ACTOR_NAME:  # It is none of the application's, and has no queue.
+            return
         self._job_options[actor.actor_name] = JobOptions(actor.actor_name, actor.fn, actor.options)
         super().declare_actor(actor)
 
@@ -167,8 +175,17 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         return connection
 
     def enqueue(self, message: Any, *, delay: int | None = None) -> Any:
-        with nullcontext() if (end := job_end.get()) is None else end.sending(message):
+        if (end := job_end.get()) is None:
             return self._enqueue(message, delay)
+        with end.sending(message):
+            try:
+                return self._enqueue(message, delay)
+            except ConnectionClosed as error:  # It has outlasted any outage, so the broker has rejected it.
+                if message.message_id == end.message.message_id or message.actor_name == unsent_links.ACTOR_NAME:
+                    raise
+                log.warning("The broker has rejected %s, which becomes a job of its own: %r", message.actor_name, error)
+                self._enqueue(unsent_links.wrap_link(end.message, message, delay), None)
+                return message
 
     def _enqueue(self, message: Any, delay: int | None) -> Any:
         headers = build_headers(message, own := self._job_options.get(message.actor_name), delay)
@@ -184,15 +201,16 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             message = message.copy()
             del message.options["traceback"]
         key_ms = remaining_age_ms(self, message) if ttl_ms and self._stores_result(message) else None
-        delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
-        publish = OutgoingJob(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
-        try:
-            with publishing(publish), Send(self._send_timeout_s, continues_job=job_end.get() is not None) as send:
-                return self._send(message, send)
-        except SendTimeoutError as error:
-            raise ConnectionClosed(error) from None
-        finally:
-            self._producers.release(producer)
+        with Send(self._send_timeout_s, continues_job=job_end.get() is not None) as send:
+            delay_ms, producer = headers.get(DELAY_HEADER) if delay is None else delay, self._producers.acquire()
+            publish = OutgoingJob(headers, delay_ms, ttl_ms, key_ms, producer if self.confirm_delivery else None)
+            try:
+                with publishing(publish):
+                    return self._send(message, send)
+            except SendTimeoutError as error:
+                raise ConnectionClosed(error) from None
+            finally:
+                self._producers.release(producer)
 
     def _send(self, message: Any, send: Send) -> Any:
         while True:

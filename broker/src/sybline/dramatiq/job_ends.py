@@ -7,11 +7,13 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
 
+from dramatiq import ActorNotFound, Message
 from dramatiq.middleware import Callbacks, GroupCallbacks, Pipelines, Retries, ShutdownNotifications, TimeLimit
 from dramatiq.results import Results
 
 from sybline.client.amqp_workers.outages import outlast_outage
 from sybline.dramatiq.headers import running_message
+from sybline.dramatiq.unsent_links import wrap_link
 
 _WITH_BACKEND: Final = (Results, GroupCallbacks)
 _SENDING: Final = (Callbacks, GroupCallbacks, Pipelines, Retries)
@@ -57,6 +59,11 @@ class JobEnd:
     def _call(self, hook: Callable[..., object], kwargs: dict[str, Any]) -> None:
         try:
             hook(self._broker, self.message, **kwargs)
+        except ActorNotFound as error:
+            if not isinstance(getattr(hook, "__self__", None), Callbacks) or kwargs.get("exception") is not None:
+                raise
+            link = Message("", error.message, (self.message.asdict(), kwargs.get("result")), {}, {})
+            self._broker.enqueue(wrap_link(self.message, link, None))
         except Exception as error:
             if error is not self._send_error:  # That has failed the job, and is no error of a backend.
                 raise

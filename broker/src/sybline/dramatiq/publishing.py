@@ -13,6 +13,8 @@ from pika.exceptions import AMQPChannelError, AMQPConnectionError, NackError, Un
 from sybline.amqp_codec import extensions
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.amqp_codec.sequences import SEQUENCE_HEADER
+from sybline.client.amqp_workers.failover import is_follow_up
+from sybline.client.amqp_workers.outages import JobWait
 from sybline.client.amqp_workers.producers import Producer
 from sybline.dramatiq.connections import watch_of
 
@@ -84,12 +86,22 @@ def _publish_with_headers(
     """Replace pika's method. A tracer may call this with positional arguments, and with headers of its own."""
     call = {"exchange": exchange, "routing_key": routing_key, "body": body, "properties": properties}
     if (publish := current_publish.get()) is None:
-        basic_publish(**call, mandatory=mandatory)
-        return
+        return basic_publish(**call, mandatory=mandatory)
+    wait = JobWait()
+    while True:
+        _add_headers(publish, properties)
+        try:
+            return _publish_job(channel, publish, partial(basic_publish, **call, mandatory=mandatory))
+        except NackError as error:
+            if not is_follow_up():
+                raise
+            wait.pause(error)
+
+
+def _publish_job(channel: Any, publish: OutgoingJob, send: Callable[[], None]) -> None:
     watch = watch_of(channel.connection)
-    _add_headers(publish, properties)
     try:
-        basic_publish(**call, mandatory=mandatory)
+        send()
         publish.number = ""
     except AMQPConnectionError:
         publish.may_have_copy |= not publish.number

@@ -150,11 +150,13 @@ KEPT_JOBS: Final = 12  # No default deletes a message of a queue with job defaul
 KEPT_FAILURES: Final = 12  # A message that a gRPC consumer fails for good gets a dead-letter queue (D-13).
 INHERITED_LISTS: Final = 12  # An access list covers peeks, redrives, and a queue's failed and delayed jobs.
 PURGE_OF_BACKLOG: Final = 12  # A purge can spare the messages that wait for a time or for a target.
-KEPT_REPLY_QUEUES: Final = 12  # A reply queue outlasts the member of its consumer (F-10).
+KEPT_REPLY_QUEUES: Final = 12  # A reply queue outlasts the member or the connection of its consumer (F-10).
 LATE_ACKS_OF_DEAD_LETTERS: Final = 12  # A late ack deletes the dead letter that its expired lease has made (L-6).
 HASHED_IDEMPOTENCY_KEYS: Final = 12  # The state has only the hash of a new idempotency key (P-8).
 SECONDS_AFTER_DOWNTIME: Final = 12  # No message shares its second of log time with one from before a downtime (L-10).
-TABLE_SHARES: Final = 12  # Each table that grows with the rate of calls has a share of the leader's memory (Z-9).
+TABLE_SHARES: Final = 12  # Each table that grows with the rate of calls has a share of the memory (Z-9).
+FOLLOW_UPS_EXCEED_LIMITS: Final = 12  # A job's follow-up may enter a full queue that is being consumed (T-17).
+UNROUTABLE_DELAYS: Final = 12  # Except over AMQP, a delayed exchange rejects a message that has no route yet.
 LOG_GAPS: Final = 12  # A recovery marks the gaps in the log, and the replay keeps the messages in doubt (C-12).
 
 

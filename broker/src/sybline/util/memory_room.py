@@ -57,13 +57,17 @@ class MemoryRoom:
         """Return by how much the state may grow and still leave room for a password check. It can be negative."""
         return self._free_bytes(_SPARE_MARGINS) + self._hashing_bytes - limits.PASSWORD_HASH_BYTES
 
+    def is_near_limit(self) -> bool:
+        """Return whether the last memory is being rationed."""
+        return self._free_bytes(_RATIONED_MARGINS) <= 0
+
     @property
     def is_hashing(self) -> bool:
         return self._hashing_bytes > 0
 
     def passing_bytes(self) -> int:
         """Return the memory of the running hashes, which is free again in a moment, or 0 if the limit is close."""
-        return self._hashing_bytes if self._hashing_bytes and self._free_bytes(_RATIONED_MARGINS) > 0 else 0
+        return self._hashing_bytes if self._hashing_bytes and not self.is_near_limit() else 0
 
     def begin_hash(self) -> bool:
         """Reserve the memory of a password hash until `end_hash`, or return False. Any thread may call both."""
@@ -86,7 +90,7 @@ class MemoryRoom:
         Raises:
             Overloaded: there is no room for it now.
         """
-        if self._free_bytes(_RATIONED_MARGINS) > 0:
+        if not self.is_near_limit():
             return
         now_s = self._now_s()
         until_s = max(now_s, self._rationed_until_s.get(what, -math.inf)) + 1

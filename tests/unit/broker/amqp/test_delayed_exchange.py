@@ -64,7 +64,7 @@ async def test_unroutable_message_does_not_take_the_delayed_ones_of_its_batch_al
         )
     await bind(channel)
     await pass_time(amqp, 6)
-    assert await drain(channel) == [b"amqp", b"amqp", b"grpc", b"grpc"]
+    assert await drain(channel) == [b"amqp", b"amqp"]  # Over gRPC, a delayed message needs its route at once.
 
 
 async def test_full_queue_loses_nothing_and_holds_back_no_other(amqp, channel):
@@ -196,3 +196,13 @@ async def test_two_routes_do_not_share_a_schedule(amqp, channel):
     for key in ("mail", "sms") * 2:
         await send(channel, key, headers=occurrence(now_ms, now_ms + 60_000))
     assert amqp.api.log.machine.queue(HELD).scheduled == 2
+
+
+async def test_python_client_raises_for_a_delayed_message_without_a_route(amqp, channel):
+    async with connect(amqp.api) as broker:
+        with pytest.raises(sybline.PublishError, match="later"):
+            await broker.publish("q", b"job", exchange="later", delay=5)
+        assert amqp.api.log.machine.queue(HELD) is None
+        await bind(channel)
+        await broker.publish("q", b"job", exchange="later", delay=5)
+        assert amqp.api.log.machine.queue(HELD).scheduled == 1

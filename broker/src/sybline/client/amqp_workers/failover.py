@@ -75,6 +75,11 @@ current_send: Final[ContextVar[Send | None]] = ContextVar("current_send", defaul
 raise_if_stopping: Final[ContextVar[Callable[[], object]]] = ContextVar("raise_if_stopping", default=lambda: None)
 
 
+def is_follow_up() -> bool:
+    """Return whether the current send continues a job."""
+    return (send := current_send.get()) is not None and send.continues_job
+
+
 def shortest(timeout_s: float | None, limit_s: float) -> float | None:
     """Return a library's timeout, for which None is infinite, within a limit."""
     return limit_s if limit_s < (timeout_s or math.inf) else timeout_s
@@ -105,6 +110,7 @@ def connect_to_any[T](
             return _try_each(send, addresses, connect, errors)
         except errors as error:
             log.warning("A job cannot continue until the broker is back: %r", error)
+            raise_if_stopping.get()()
             sleep(_RECONNECT_PAUSE_S)
     return _try_each(send, addresses, connect, errors)
 

@@ -1,10 +1,12 @@
-"""Lets a job's end wait for a result backend that is down, so that its outcome does not depend on that (ADR-0072)."""
+"""Lets a job's end wait for a result backend or a full queue, so that its outcome depends on neither (ADR-0072)."""
 
 import logging
 import re
 import time
 from collections.abc import Callable
 from typing import Final
+
+from sybline.client.amqp_workers.failover import raise_if_stopping
 
 _FIRST_PAUSE_S: Final = 0.05  # A stale connection fails only once.
 _PAUSE_S_MAX: Final = 2.0
@@ -33,20 +35,32 @@ def is_outage(error: BaseException) -> bool:
     return isinstance(error, OSError) or not is_bug
 
 
+class JobWait:
+    """The growing pauses between the attempts of a job's end."""
+
+    def __init__(self, text: str = "A job cannot end until the broker has room for what follows it") -> None:
+        self._text, self._pause_s, self._next_log_s = text, _FIRST_PAUSE_S, 0.0
+
+    def pause(self, error: BaseException) -> None:
+        """Sleep after an error, and log that now and then."""
+        if time.monotonic() >= self._next_log_s:
+            self._next_log_s = time.monotonic() + _LOG_EVERY_S
+            log.warning("%s: %r", self._text, error)
+        raise_if_stopping.get()()
+        time.sleep(self._pause_s)
+        self._pause_s = min(2 * self._pause_s, _PAUSE_S_MAX)
+
+
 def outlast_outage[T](call: Callable[[], T], job: object, may_retry: Callable[[Exception], bool] = is_outage) -> T:
     """Repeat a call to the result backend until it is back, and raise only an error that retrying cannot cure.
 
-    The wait has no deadline of its own. It is part of the job's run, which the queue's consumer timeout bounds.
+    The wait has no deadline. The queue's consumer timeout ends the job's lease, but not this wait.
     """
-    pause_s, next_log_s = _FIRST_PAUSE_S, 0.0
+    wait = JobWait(f"The job {job} waits for its result backend")
     while True:
         try:
             return call()
         except Exception as error:
             if not may_retry(error):
                 raise
-            if time.monotonic() >= next_log_s:
-                next_log_s = time.monotonic() + _LOG_EVERY_S
-                log.warning("The job %s waits for its result backend: %r", job, error)
-        time.sleep(pause_s)
-        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+            wait.pause(error)

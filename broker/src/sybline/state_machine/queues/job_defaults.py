@@ -51,9 +51,12 @@ def keeps_jobs(state: State, queue: Queue) -> bool:
 
 
 def prevent_losses(queue: Queue, definition: QueueDefinition, policy: Options, options: StoredOptions) -> StoredOptions:
-    """Return the options without those that delete jobs although nobody has chosen them."""
+    """Return the options without those that delete jobs although nobody has chosen them.
+
+    A policy's overflow is no such choice, because its pattern may be meant for other queues.
+    """
     features, given = options.features, definition.decoded_arguments
-    chosen = {*dict(definition.options), *policy, *(name.removeprefix("x-") for name in given)}
+    chosen = {*dict(definition.options), *(policy.keys() - {"overflow"}), *(name.removeprefix("x-") for name in given)}
     if features.overflow == "drop_oldest" and "overflow" not in chosen:
         features = structs.replace(
             features, overflow="skip" if features.exclusive or features.auto_delete else "reject"

@@ -49,6 +49,10 @@ class GrowthReads:
         """Return how many queues are not empty."""
         return sum([queue.total > 0 for queue in self._state.queues.values()])
 
+    def weigh_backlog(self, message_bytes: int) -> int:
+        """Return the bytes in all queues, plus `message_bytes` for each message."""
+        return sum([queue.bytes + queue.total * message_bytes for queue in self._state.queues.values()])
+
     def timer_growth_bytes(self) -> int:
         """Return the memory that ticks will add as delays end and TTLs make dead letters. Nothing can stop them."""
         moves = 0

@@ -129,6 +129,8 @@ def test_chosen_ttl_of_failed_dramatiq_jobs_applies(log, way, days):
     ("arguments", "policy", "name"),
     [
         ({}, {"max-length": 1}, "q"),
+        ({}, {"max-length": 1, "overflow": "drop-head"}, "q"),
+        ({"x-max-length": 1}, {"overflow": "drop-head"}, "q"),
         ({}, {"max-length-bytes": 4}, "q"),
         ({"x-max-length": 1}, {"max-unacked": 9}, "q"),
         ({}, {"max-length": 1}, "q.XQ"),
@@ -144,13 +146,11 @@ def test_length_limit_makes_a_job_queue_reject(log, arguments, policy, name):
     assert log.ids(name) == jobs
 
 
-@pytest.mark.parametrize("way", ["policy", "option"])
-def test_job_queue_drops_if_somebody_asks_for_that(log, way):
-    log.classic_queue("q", {"x-max-length": 1})
+@pytest.mark.parametrize("way", ["argument", "option"])
+def test_job_queue_drops_if_its_own_overflow_says_so(log, way):
+    log.classic_queue("q", {"x-max-length": 1} | ({"x-overflow": "drop-head"} if way == "argument" else {}))
     set_job_defaults(log)
-    if way == "policy":
-        put_policy(log, "^q$", {"overflow": "drop-head"})
-    else:
+    if way == "option":
         update(log, "q", overflow="drop_oldest")
     assert log.publish("q") + log.publish("q") == log.ids("q-dlq") + log.ids("q")
 
@@ -294,4 +294,16 @@ def test_only_a_reply_queue_outlasts_the_member_of_its_consumer(log, key, option
         log.tick(kept_ms - 1)
         assert log.ids("replies") == results
         log.tick(1)
+    assert log.machine.queue("replies") is None
+
+
+@pytest.mark.parametrize("is_reset", [True, False])
+def test_reply_queue_outlasts_a_reset_connection_until_it_expires(log, is_reset):
+    log.queue("replies", auto_delete=True, expires_ms=DAY_MS)
+    log.do(c.Subscribe(log.root, "replies", b"consumer" + PROCESS, ""))
+    log.do(c.Unsubscribe("replies", b"consumer" + PROCESS, 1_000 * is_reset))
+    log.tick(1_000)
+    log.tick(DAY_MS - 1)
+    assert (log.machine.queue("replies") is not None) == is_reset
+    log.tick(1)
     assert log.machine.queue("replies") is None

@@ -1,7 +1,9 @@
 """What release 0.11.0 does where state version 12 has another rule."""
 
+from msgspec import structs
+
 from sybline.state_machine import commands as c
-from tests.support.replicas import batch
+from tests.support.replicas import batch, frame
 from tests.unit.broker.state_machine.releases.script import before
 
 
@@ -78,3 +80,19 @@ def late_ack_leaves_a_dead_letter(log):
         log.fetch(log.root, name, lease_ms=1_000)
         log.tick(1_000)
         assert log.settle(log.root, name, jobs).failed
+
+
+@before("FOLLOW_UPS_EXCEED_LIMITS")
+def full_queue_rejects_a_follow_up(log):
+    log.queue("q", size=1)
+    assert log.publish("q") == log.fetch(log.root, "q")
+    link = frame(log.root, ("q", b"link"), producer=b"jobend0123456789", sequence=1)
+    log.apply(c.EnqueueNumbered(**structs.asdict(link)))
+    assert log.machine.queue("q").ready == 0
+
+
+@before("UNROUTABLE_DELAYS")
+def delayed_exchange_holds_a_message_without_a_route(log):
+    log.delayed_exchange("later")
+    log.send("q", exchange="later", delay_ms=1_000)
+    assert log.machine.queue("amq.delayed.later").scheduled == 1

@@ -3,7 +3,7 @@
 import os
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any
 
@@ -13,6 +13,7 @@ from kombu.exceptions import OperationalError
 from sybline.celery.application.connections import as_kombu_error, close_in_time, new_send
 from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, needs_own_channel, serialize
+from sybline.celery.application.workers.time_limits import stopped_clock
 from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.channels import uses_amqp
 
@@ -65,8 +66,9 @@ class OpenBatch:
         connection = self.producer.connection
         if self._process != os.getpid():  # A forked child is leaving the block. The tasks are its parent's.
             return
-        continues_job = any(each.outlasts_outage(self.app) for each in self._open.values())
-        with new_send(connection.transport_options, continues_job=continues_job), self.sending():
+        continues_job = any(each.waits_for_room for each in self._open.values())
+        clock = stopped_clock() if continues_job else nullcontext()
+        with new_send(connection.transport_options, continues_job=continues_job), clock, self.sending():
             try:
                 self._pipeline.flush()
             except (*connection.recoverable_connection_errors, *connection.recoverable_channel_errors) as error:

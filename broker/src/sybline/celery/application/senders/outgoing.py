@@ -10,8 +10,9 @@ from celery.app.task import Context
 from celery.backends.base import DisabledBackend
 
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
+from sybline.celery.application.senders.unsent_links import divert
 from sybline.celery.channels import check_broker, publish_confirmed, uses_amqp
-from sybline.client.amqp_workers.failover import current_send
+from sybline.client.amqp_workers.failover import is_follow_up
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 # The keywords of a call that continues a job. The last counts only if the running task has a successor.
@@ -33,6 +34,8 @@ class OutgoingTask:
     is_revocable: bool = True  # The relay of an outbox repeats a task with its id, so it can be its own duplicate.
     eta: str = ""  # If the broker delays it.
     was_unroutable: bool = False
+    waits_for_room: bool = False  # It is a follow-up, whose error would fail its job.
+    parent: Any = None  # The request of the running task that it continues.
     number: str = ""  # Its sequence header, until the broker has answered that attempt.
     may_have_copy: bool = False  # An attempt without a number got no answer.
     # A weak reference, because a result that is freed late cancels the wait of another one with its id.
@@ -86,9 +89,15 @@ class OutgoingTask:
 
     def outlasts_outage(self, app: Any) -> bool:
         """Return whether the task continues a job, and its application has left the retries of a send on."""
-        outer = current_send.get()  # The result backend sets one for error callbacks and the bodies of chords.
-        continues_job = (outer is not None and outer.continues_job) or self.continued_request(app) is not None
+        # The result backend sets an outer send for error callbacks and the bodies of chords.
+        continues_job = is_follow_up() or self.continued_request(app) is not None
         return continues_job and bool(self.call.get("retry", app.conf.task_publish_retry))
+
+    def divert(self) -> bool:
+        """Send a link that its destination rejects to its parent's queue instead. Return whether that is possible."""
+        options = None if self.parent is None else divert(self.options, self.parent)
+        self.options = options or self.options
+        return options is not None
 
     def nack_error(self, reason: str) -> Any:
         text = f"the broker has rejected the task {self.name}; its queue may be full"

@@ -7,6 +7,7 @@ from functools import partial
 from time import monotonic
 from typing import Any, Final
 
+from amqp.exceptions import ChannelError
 from kombu.exceptions import OperationalError
 from kombu.serialization import dumps
 from kombu.transport.pyamqp import Channel
@@ -19,6 +20,7 @@ from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.channels import check_broker, no_route_error, uses_amqp
 from sybline.celery.mixins import extend
 from sybline.client.amqp_workers.failover import RESPONSE_S, avoid
+from sybline.client.amqp_workers.outages import JobWait
 from sybline.client.amqp_workers.producers import Producer, ProducerPool
 
 UNCONFIRMED_MAX: Final = 200  # It is within limits.AMQP_RESEND_WINDOW.
@@ -135,6 +137,8 @@ class Pipeline:
         self._bytes = 0
         self._has_refusals = False
         self._rejection: Exception | None = None
+        self._without_room: Exception | None = None  # The latest nack of a follow-up.
+        self._room = JobWait()
         self.confirmed: deque[OutgoingTask] = deque()  # For the owner to take.
 
     def add(self, task: OutgoingTask) -> None:
@@ -240,6 +244,11 @@ class Pipeline:
                 if self._timeout_s is not None and monotonic() - began_s >= self._timeout_s:
                     raise
                 self._drop_connection()
+            except ChannelError:  # The member has responded to all earlier tasks.
+                first = next((each for each in self._open.values() if each.state == "unconfirmed"), None)
+                if first is None or not first.divert():
+                    raise
+                first.on_rejected()
 
     def _write_and_read(self, open_max: int) -> None:
         channel = self._ensure_channel()
@@ -274,6 +283,9 @@ class Pipeline:
         rejection, self._rejection = self._rejection, None
         if rejection is not None:
             raise rejection
+        if (nack := self._without_room) is not None:
+            self._without_room = None
+            self._room.pause(nack)
 
     def _write(self, channel: _ConfirmChannel, task: OutgoingTask) -> None:
         if not task.number:
@@ -304,9 +316,11 @@ class Pipeline:
             return
         task.on_rejected()
         self._has_refusals = True
-        if not is_acked:
+        if not is_acked and task.waits_for_room:
+            self._without_room = task.nack_error(returned)
+        elif not is_acked:
             self._rejection = task.nack_error(returned)
-        elif task.was_unroutable:
-            self._rejection = no_route_error(task.options["exchange"], task.options["routing_key"])
-        else:
+        elif not task.was_unroutable:
             task.was_unroutable = True
+        elif not task.divert():
+            self._rejection = no_route_error(task.options["exchange"], task.options["routing_key"])

@@ -6,6 +6,7 @@ headers, and gives Celery's own sender a producer that confirms the task, alone 
 
 import weakref
 from collections.abc import Callable
+from contextlib import nullcontext
 from contextvars import ContextVar
 from functools import cached_property, partial
 from typing import Any, Final
@@ -20,7 +21,7 @@ from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application import chords, connections
 from sybline.celery.application.backends import JobBackend
 from sybline.celery.application.options import SetupOptions
-from sybline.celery.application.senders import outboxes
+from sybline.celery.application.senders import outboxes, unsent_links
 from sybline.celery.application.senders.batches import batch_of, flush_batches
 from sybline.celery.application.senders.expiry import with_expiry
 from sybline.celery.application.senders.outgoing import OutgoingTask
@@ -28,6 +29,7 @@ from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, 
 from sybline.celery.application.senders.results import ResultSending, choose_pool
 from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.application.senders.task_headers import TaskHeaders
+from sybline.celery.application.workers.time_limits import stopped_clock
 from sybline.celery.channels import uses_amqp
 from sybline.celery.messages import ETA_HEADER, pack_properties
 from sybline.celery.mixins import Extension, extend
@@ -91,6 +93,7 @@ class _Application(Extension):
         self._inherited.finalize(*values, **options)
         if not was_finalized:
             chords.extend_chord_polling(self)
+            unsent_links.add_task(self)
 
     def _get_backend(self) -> Any:
         return extend(self._inherited._get_backend(), _Backend)
@@ -102,10 +105,11 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
     elif (task.call.get("countdown") or task.call.get("eta")) and _has_quorum_queues(app):
         values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
     settings = read_setting(app, "broker_transport_options")
-    attempts = connections.new_send(settings, continues_job=task.outlasts_outage(app))
+    task.parent, task.waits_for_room = task.continued_request(app), task.outlasts_outage(app)
+    attempts = connections.new_send(settings, continues_job=task.waits_for_room)
     token = _outgoing.set(task)
     try:
-        with connections.as_kombu_error(), attempts:
+        with connections.as_kombu_error(), attempts, stopped_clock() if task.waits_for_room else nullcontext():
             result = send(*values, **options)
     finally:
         _outgoing.reset(token)

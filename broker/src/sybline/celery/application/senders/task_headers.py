@@ -27,7 +27,7 @@ from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
 from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.util.error_texts import describe_error
 
-_DELIVERY_HEADERS: Final = (
+DELIVERY_HEADERS: Final = (
     DELAY_HEADER,
     ETA_HEADER,
     DELIVERY_COUNT_HEADER,
@@ -97,7 +97,7 @@ class TaskHeaders:
             stale.update(SCHEDULE_HEADERS)
         key = inherited.get(UNIQUE_KEY_HEADER)
         if self._options.get("retries"):
-            stale.update(_DELIVERY_HEADERS)
+            stale.update(DELIVERY_HEADERS)
             if self._options.get("task_id") == inherited.get("id"):  # `retry(headers=…)` replaces them all.
                 kept = {name: inherited[name] for name in (GROUP_HEADER, *KEY_HEADERS) if name in inherited}
         elif key and key == given.get(UNIQUE_KEY_HEADER) and str(key).startswith(f"{self._running.name}:"):

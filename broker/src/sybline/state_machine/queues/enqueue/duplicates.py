@@ -122,7 +122,7 @@ class DuplicateFilter:
     def __init__(self, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes) -> None:
         self._state = state
         self._routes = routes
-        self._caller = command.caller
+        self._command, self._caller = command, command.caller
         self._delayed = find_delayed_routes(state.vhost_of(command.caller), destinations, routes)
         self._rows = HeaderRows(command.headers)
         self._rules = {stored: uniqueness.read_rule(state, stored) for stored in command.headers.sets}
@@ -232,8 +232,9 @@ class DuplicateFilter:
             queues = tuple(
                 each for each in queues if not waiting_jobs.fits_instead(each, replaced.get(each, []), load.body_bytes)
             )
-        if not all(overflow.can_accept(self._state, queue, load) for queue in queues):
-            rejection = accept_what_fits(self._state, (part,), dict.fromkeys(queues, overflow.NO_LOAD))
+        limited = [each for each in queues if not overflow.waives_limits(self._state, each, self._command)]
+        if not all(overflow.can_accept(self._state, queue, load) for queue in limited):
+            rejection = accept_what_fits(self._state, (part,), dict.fromkeys(limited, overflow.NO_LOAD))
         if not unique_keys:
             return rejection
         place, _, rule = next(iter(unique_keys.values()))

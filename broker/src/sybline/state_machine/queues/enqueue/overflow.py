@@ -17,7 +17,9 @@ from typing import Final
 from msgspec import Struct
 
 from sybline import limits
+from sybline.jobs.follow_ups import sends_follow_ups
 from sybline.state_machine import versions
+from sybline.state_machine.commands import Enqueue, EnqueueNumbered
 from sybline.state_machine.metadata.sizes import OWN_SIZES
 from sybline.state_machine.queues import removal, uniqueness
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes
@@ -33,6 +35,8 @@ SKIPPED: Final = "skipped"
 TRIMMED_PER_ENTRY_MAX: Final = 100  # The messages that a queue above its limits drops besides those that it replaces.
 DROPPED_PER_ENTRY_MAX: Final = 500  # Ranges, besides one for each run that enters. Each takes about 25 us.
 _INSPECTED_MAX: Final = 64  # A decision looks at this many ranges, and takes the others to be of average size.
+FOLLOW_UP_MESSAGES: Final = 1_000  # Follow-ups may fill a queue to twice its limits, and this much more.
+_FOLLOW_UP_BYTES: Final = limits.MIB
 _key = attrgetter("key")
 
 
@@ -108,6 +112,20 @@ def can_accept(state: State, queue: Queue, load: Load, *, is_move: bool = False)
         return False  # What it dropped would be parked, and free no room.
     # A dead letter looks no further than its target, so that it waits for the changes of only one queue.
     return (is_move and state.version >= versions.MOVES_CHECK_ONE_TARGET) or _can_dead_letter(state, queue, *drop)
+
+
+def waives_limits(state: State, queue: Queue, command: Enqueue) -> bool:
+    """Return whether a queue takes a publish even if it is full (T-17).
+
+    Workers that wait for room for their follow-ups consume nothing, so their own queue would stay full forever.
+    """
+    if type(command) is not EnqueueNumbered or not sends_follow_ups(command.producer):
+        return False
+    if state.version < versions.FOLLOW_UPS_EXCEED_LIMITS or queue.options.overflow == "drop_oldest":
+        return False
+    config, (used, used_bytes) = queue.config, queue.usage
+    has_bytes = not config.max_bytes or used_bytes < 2 * config.max_bytes + _FOLLOW_UP_BYTES
+    return bool(config.size and queue.leased.messages) and used < 2 * config.size + FOLLOW_UP_MESSAGES and has_bytes
 
 
 def accepts_dead_letter(state: State, target: Queue, size_bytes: int) -> bool:

@@ -38,7 +38,6 @@ from sybline.state_machine.queues.routing.destinations import Destinations, find
 from sybline.state_machine.replies import AnyReply, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.retention import counts_all_headers
-from sybline.state_machine.table_shares import GROUP_RATES
 from sybline.state_machine.vhosts import shares
 from sybline.state_machine.vhosts.names import split_principal
 from sybline.state_machine.vhosts.vhost import Vhost
@@ -141,8 +140,16 @@ def _decide_held_frame(
 def _check_held_publish(state: State, caller: Caller, destination: tuple[str, str, bytes]) -> Rejected | None:
     """The access lists of the queues that are bound now apply, because a due message has no user."""
     vhost = state.vhost_of(caller)
-    denied = decide(state, caller, Publish(Action.SUBMIT_BATCHED_MESSAGES, *destination, vhost.route(*destination)))
+    queues = vhost.route(*destination)
+    denied = decide(state, caller, Publish(Action.SUBMIT_BATCHED_MESSAGES, *destination, queues))
+    # Over AMQP, a queue may be bound later, as with RabbitMQ's plugin. Its publishers would not notice a rejection.
+    if not (denied or queues or _is_from_amqp(state, caller)) and state.version >= versions.UNROUTABLE_DELAYS:
+        return Rejected(Reason.UNROUTABLE, destination[0], (destination[1],))
     return denied or holding_queues.check_creation(state, caller, holding_queues.list_missing(vhost, destination))
+
+
+def _is_from_amqp(state: State, caller: Caller) -> bool:
+    return (session := state.sessions.get(caller.consumer)) is not None and session.connection is not None
 
 
 def _find_queues_of_key(state: State, destinations: Destinations, number: int) -> tuple[Queue, ...] | Rejected:
@@ -168,7 +175,7 @@ def _decide_routed_frame(
     routes, rejections = _route_keys(state, destinations, parts, by_key)
     duplicates = find_filter(state, command, destinations, routes) if command.headers.sets else None
     if duplicates is None:
-        rejections |= _reject_what_does_not_fit(state, routes, by_key)
+        rejections |= _reject_what_does_not_fit(state, command, routes, by_key)
     elif (rejected := check_run_count(duplicates.count_runs(parts))) is not None:
         rejections |= {number: KeyRejected(number, rejected) for number in routes}
         duplicates = None
@@ -184,23 +191,12 @@ def _decide_routed_frame(
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
             _count_queue_full_rejections(state, command, destinations, rejections)
-            _free_group_rates(state, destinations, rejections)
             reply = PartlyEnqueued(meta.index, (*(rejections[number] for number in sorted(rejections)), *skips))
         if _has_idempotency_key(command) and not rejections:
             state.idempotency.store(user, command.idempotency_key, command.digest, meta.index, state.now_ms)
         return record_for_resends(state, meta, user, command, reply)
 
     return change
-
-
-def _free_group_rates(state: State, destinations: Destinations, rejections: Mapping[int, KeyRejected]) -> None:
-    """Make room for the retry of the first routing key whose groups had none."""
-    for number, key in rejections.items():
-        if key.refused.reason is Reason.LIMIT and key.refused.subject == GROUP_RATES.what:
-            flow_control.free_buckets(
-                state, destinations.queues_of(state.vhost_of(destinations.command.caller), number)
-            )
-            return
 
 
 def record_for_resends(state: State, meta: Meta, user: str, command: EnqueueFrame, reply: AnyReply) -> AnyReply:
@@ -272,7 +268,7 @@ def _route_keys(
 
 
 def _reject_what_does_not_fit(
-    state: State, routes: Mapping[int, tuple[Queue, ...]], by_key: Mapping[int, list[SameKeyMessages]]
+    state: State, command: Enqueue, routes: Mapping[int, tuple[Queue, ...]], by_key: Mapping[int, list[SameKeyMessages]]
 ) -> dict[int, KeyRejected]:
     """Return the rejections by full queues, by the index of the routing key.
 
@@ -286,8 +282,10 @@ def _reject_what_does_not_fit(
         load = count_messages_and_bytes(of_key)
         added = {queue: loads.get(queue, NO_LOAD) + load for queue in queues}
         if any(_queue_full_rejection(state, queue, each) for queue, each in added.items()):
-            added = {queue: loads.get(queue, NO_LOAD) for queue in queues}
-            if (rejection := accept_what_fits(state, of_key, added)) is not None:
+            added = {
+                each: loads.get(each, NO_LOAD) for each in queues if not overflow.waives_limits(state, each, command)
+            }
+            if added and (rejection := accept_what_fits(state, of_key, added)) is not None:
                 rejections[number] = rejection
         loads.update(added)
     return rejections

@@ -116,7 +116,9 @@ class PublishWriter:
         skip = part.run.key_number, queue
         if skip in self._skips:
             taken = 0
-        elif replaced and waiting_jobs.fits_instead(queue, replaced, count_messages_and_bytes((part,)).body_bytes):
+        elif overflow.waives_limits(self._state, queue, command) or (
+            replaced and waiting_jobs.fits_instead(queue, replaced, count_messages_and_bytes((part,)).body_bytes)
+        ):
             taken = messages
         else:
             taken = min(messages, _count_fitting(queue, part.run.size_bytes, part.own_sizes))

@@ -167,18 +167,20 @@ def _subscribers(queue: Queue) -> Subscribers:
     return queue.subscribers
 
 
-def _end_subscription(state: State, consumer: bytes, *, is_member_lost: bool = False) -> None:
+def _end_subscription(state: State, consumer: bytes, *, reply_kept_ms: int | None = None) -> None:
+    """Unless its consumer has ended it, a reply queue stays for its `expires_ms`, or else for `reply_kept_ms`."""
     queue = state.drop_subscription(consumer)
     queue.mark_dirty()
     subscribers = _subscribers(queue)
     subscribers.remove(consumer)
     if subscribers.line:
         return
+    kept_ms = 0 if reply_kept_ms is None else queue.options.expires_ms or reply_kept_ms
     if not (queue.options.auto_delete or _is_exclusive_to_subscription(queue)):
         restart_idle_timer(state, queue)
-    elif is_member_lost and _is_reply_queue(state, queue) and state.version >= versions.KEPT_REPLY_QUEUES:
-        # Its caller notices a silent member later than the cluster does, and Celery only in its next `get()`.
-        subscribers.idle_until_ms = state.now_ms + (queue.options.expires_ms or limits.REPLY_QUEUE_KEPT_MS)
+    elif kept_ms and _is_reply_queue(state, queue) and state.version >= versions.KEPT_REPLY_QUEUES:
+        # Its caller notices the loss later than the cluster does, and Celery only in its next `get()`.
+        subscribers.idle_until_ms = state.now_ms + kept_ms
         state.timers.subscribers.arm(queue)
     else:
         _delete_temporary_queue(state, queue, removal.QUEUE_DELETED)
@@ -276,10 +278,10 @@ def expire_subscriptions_and_queues(state: State) -> None:
         consumers = sorted(state.subscribed_at.get(process, ()))
         if len(consumers) <= left and not state.sessions.connections_of(process):
             del state.subscribing[process]
-        left = _end_subscriptions(state, consumers, left, is_member_lost=True)
+        left = _end_subscriptions(state, consumers, left, limits.REPLY_QUEUE_KEPT_MS)
     while left > 0 and (queue := state.timers.subscribers.first_due(now_ms)) is not None:
         if _subscribers(queue).line:
-            left = _end_subscriptions(state, _subscribers(queue).expired_consumers(now_ms), left)
+            left = _end_subscriptions(state, _subscribers(queue).expired_consumers(now_ms), left, 0)
             continue
         left -= 1
         if state.is_expiry_suspended and queue.options.expires_ms:
@@ -305,11 +307,11 @@ def _is_in_use(state: State, queue: Queue) -> bool:
     return queue.has_dead_letter_target and (is_behind or queue.parked.messages > 0)
 
 
-def _end_subscriptions(state: State, consumers: list[bytes], budget: int, *, is_member_lost: bool = False) -> int:
+def _end_subscriptions(state: State, consumers: list[bytes], budget: int, reply_kept_ms: int) -> int:
     """End subscriptions within the work limit, and return the remaining budget."""
     for consumer in consumers[:budget]:
         if consumer in state.subscribed:  # That of a dead-letter queue may have gone with the source queue.
-            _end_subscription(state, consumer, is_member_lost=is_member_lost)
+            _end_subscription(state, consumer, reply_kept_ms=reply_kept_ms)
     return max(0, budget - len(consumers))
 
 
