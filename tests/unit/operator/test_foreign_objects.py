@@ -3,7 +3,9 @@
 import copy
 
 import pytest
+import yaml
 
+from charts.generate import MANIFEST
 from sybline_operator.cluster.foreign_objects import list_derived_names
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted
@@ -71,6 +73,18 @@ def test_the_list_has_every_object_that_the_operator_creates(kube: Kube, spec: J
         kube.objects[CLUSTER]["status"]["clusterUid"] = uid
         reconcile_once(kube)
     assert stored(kube).keys() - {CLAIM} <= paths(spec)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("spec", [CERT_MANAGER, EVERYTHING])
+def test_the_operators_role_allows_the_check(kube: Kube, spec: Json) -> None:
+    rules = [rule for each in yaml.safe_load_all(MANIFEST.read_text()) if each for rule in each.get("rules", ())]
+    readable = {resource for rule in rules if "get" in rule["verbs"] for resource in rule["resources"]}
+    kube.objects[CLUSTER]["spec"] = spec
+    reconcile_once(kube)
+    read = {path.split("/")[-2] for method, path in kube.asked if method == "GET" and path in paths(spec)}
+    assert "secrets" in read
+    assert read <= readable
 
 
 @pytest.mark.slow

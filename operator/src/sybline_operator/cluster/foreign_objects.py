@@ -7,6 +7,7 @@ from typing import Final
 from sybline_operator.cluster.claims import read_claims
 from sybline_operator.cluster.idempotent_apply import describe_foreign, is_rejection
 from sybline_operator.cluster.kubernetes_api import ApiError, KubernetesApi
+from sybline_operator.json_object import Json
 from sybline_operator.manifests import backup, certificates, console, disruption, monitoring, network
 from sybline_operator.manifests.common import Wanted, belongs_to_cluster, is_secret_for_cluster
 from sybline_operator.names import KIND
@@ -71,7 +72,7 @@ def find_foreign_objects(api: KubernetesApi, wanted: Wanted, *, is_bootstrap: bo
         if kind == "Pod" and has_workload:
             continue  # It is that StatefulSet's, whoever owns that.
         try:
-            found = api.get(api_version, kind, names.namespace, name)
+            found = _read(api, api_version, kind, names.namespace, name)
         except ApiError as error:
             if not is_rejection(error):
                 raise
@@ -81,6 +82,13 @@ def find_foreign_objects(api: KubernetesApi, wanted: Wanted, *, is_bootstrap: bo
         outlives_cluster = kind == "Secret" and name in (*names.retained_secrets, names.issued_secret)
         if not outlives_cluster or not (is_secret_for_cluster(found, names) or is_continued()):
             yield describe_foreign(kind, name, names)
+
+
+def _read(api: KubernetesApi, api_version: str, kind: str, namespace: str, name: str) -> Json | None:
+    if kind not in ("Pod", "PersistentVolumeClaim"):  # The operator may only list these.
+        return api.get(api_version, kind, namespace, name)
+    found = api.list(api_version, kind, namespace, {}, fields={"metadata.name": name})
+    return next((each for each in found if each["metadata"]["name"] == name), None)
 
 
 def _continues_a_cluster(api: KubernetesApi, wanted: Wanted) -> bool:
