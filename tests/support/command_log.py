@@ -143,6 +143,7 @@ from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import SessionOpened
+from sybline.state_machine.table_shares import SPARE_BYTES_SETTING
 from tests.support.delivery_options import changed_features, random_features, random_marks
 from tests.support.queue_definitions import declaration_of, random_definition, stream_declaration
 from tests.support.replicas import PASSWORD, START_MS, batch, consumer_named, frame_of, header_set, ranges_of
@@ -199,8 +200,10 @@ class CommandLog:
             (self._tick_or_merge, 4),
         ]
 
-    def write(self, length: int) -> Log:
-        """Return a log of so many commands, the administrator's creation first."""
+    def write(self, length: int, first: Iterable[AnyCommand] = ()) -> Log:
+        """Return a log of so many commands: those in `first`, the administrator's creation, and random ones."""
+        for command in first:
+            self._append(command)
         self._append(BootstrapAdmin("root", PASSWORD))
         self._append(self._login("root"))
         for user in USERS[1:]:
@@ -756,7 +759,8 @@ class CommandLog:
         rng = self._rng
         values = ((rng.choice("xyz"), rng.choice(("", "1", "2"))),)
         if rng.random() < 0.3:
-            return AdoptSettings(values)
+            spare = ((SPARE_BYTES_SETTING, values[0][1]),) if self._machine.version >= versions.TABLE_SHARES else ()
+            return AdoptSettings(values + spare)
         return ChooseSettings(self._caller(), values, tuple(rng.sample("xyz", rng.randint(0, 2))))
 
     def _logout(self) -> AnyCommand:

@@ -1,6 +1,7 @@
 """A table that has used up its share of the memory rejects new rows through every adapter, until some expire (Z-9)."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -8,7 +9,9 @@ import sybline
 from sybline import limits
 from sybline.config.common import EffectiveSettings
 from sybline.definitions import startup
+from sybline.replication.interface import PeerStatus
 from sybline.state_machine import table_shares as tables
+from sybline.state_machine.commands import AdoptSettings
 from tests.support.python_client import connect, total
 from tests.support.refusals import refused
 from tests.support.table_shares import limit_table
@@ -52,7 +55,7 @@ async def test_new_timed_unique_key_gets_a_nack_or_a_retryable_error(amqp, api, 
         assert raised.value.retryable
 
 
-async def test_limits_follow_the_memory_of_the_leader(api, monkeypatch):
+async def test_limits_follow_the_memory_of_the_smallest_member(api, monkeypatch):
     monkeypatch.setattr(startup, "LOOK_S", 0.01)
     spare_bytes, machine = 0, api.log.machine
     applier = startup.ConfigurationApplier(
@@ -63,8 +66,18 @@ async def test_limits_follow_the_memory_of_the_leader(api, monkeypatch):
         dispatch=api.server.dispatch,
         spare_bytes=lambda: spare_bytes,
     )
+    status = api.log.status
+    peer = PeerStatus(7, match_index=0, lag_entries=0, last_response_age_s=0, connected=True)
+    monkeypatch.setattr(api.log, "status", lambda: replace(status(), peers=(peer,)))
+    api.log.apply(AdoptSettings(((f"{tables.SPARE_BYTES_SETTING}.8", "0"),)))  # It has left the cluster.
     following = asyncio.create_task(applier.follow())
-    for spare_bytes in (100 * limits.MIB, 200 * limits.MIB):
-        most = tables.IDEMPOTENCY_KEYS.rows_max(spare_bytes)
+    for own_mib, peer_mib, least_mib in ((100, 300, 100), (400, 200, 200), (None, 300, 300), (None, None, None)):
+        spare_bytes = own_mib and own_mib * limits.MIB
+        of_peer = str(peer_mib * limits.MIB) if peer_mib else ""
+        api.log.apply(AdoptSettings(((f"{tables.SPARE_BYTES_SETTING}.7", of_peer),)))
+        most = tables.IDEMPOTENCY_KEYS.rows_max(least_mib and least_mib * limits.MIB)
         await wait_for(lambda most=most: machine.table_sizes()["idempotency keys"] == (0, most), what="the limit")
+    monkeypatch.setattr(api.log, "status", lambda: replace(status(), role="follower", member=9))
+    spare_bytes = 5
+    await wait_for(lambda: machine.settings.adopted.get(f"{tables.SPARE_BYTES_SETTING}.9") == "5", what="its report")
     following.cancel()

@@ -24,9 +24,10 @@ from sybline.definitions.planning import describe_effects_on_queues, plan_change
 from sybline.definitions.root_session import root_session
 from sybline.definitions.rules import check_rules
 from sybline.errors import SyblineError
-from sybline.replication.interface import ReplicatedLog
+from sybline.replication.interface import ReplicatedLog, ReplicationStatus
 from sybline.rest.calls import Dispatch
 from sybline.service.errors import CallError
+from sybline.state_machine import versions
 from sybline.state_machine.commands import AdoptSettings
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.table_shares import SPARE_BYTES_SETTING
@@ -99,23 +100,33 @@ class ConfigurationApplier:
         return "" if is_follower else self._last_error
 
     async def follow(self) -> None:
-        """While this member is the leader, apply its changed settings and definitions file. Never returns."""
+        """Report this member's memory, and while it leads, apply its settings and definitions file. Never returns."""
         while True:
             await asyncio.sleep(LOOK_S)
             status = self._log.status()
-            if status.role != "leader" or not status.ready:
+            if not status.ready:
                 continue
             try:
-                await self._propose_settings(self._settings.local_values_to_replicate() + self._changed_memory())
-                if self._definitions is not None:
-                    await self._apply_file_if_changed(self._definitions)
+                if status.role == "leader":
+                    await self._propose_settings(self._settings.local_values_to_replicate())
+                    if self._definitions is not None:
+                        await self._apply_file_if_changed(self._definitions)
+                if memory := self._changed_memory(status):
+                    await self._log.propose(AdoptSettings(memory), deadline_s=limits.CALL_DEADLINE_S_DEFAULT)
             except SyblineError as error:  # such as a change of leader
                 log.info("takeover_interrupted", reason=str(error))
                 await asyncio.sleep(RETRY_S)
 
-    def _changed_memory(self) -> tuple[tuple[str, str], ...]:
-        spare_bytes, adopted = self._spare_bytes(), self._machine().settings.adopted.get(SPARE_BYTES_SETTING)
-        return () if spare_bytes is None or str(spare_bytes) == adopted else ((SPARE_BYTES_SETTING, str(spare_bytes)),)
+    def _changed_memory(self, status: ReplicationStatus) -> tuple[tuple[str, str], ...]:
+        """Each member replicates its spare memory, and the leader the least of all, which limits the tables (Z-9)."""
+        if (machine := self._machine()).version < versions.TABLE_SHARES:
+            return ()
+        adopted, own = machine.settings.adopted, "" if (spare := self._spare_bytes()) is None else str(spare)
+        wanted = {f"{SPARE_BYTES_SETTING}.{status.member}": own}
+        if status.role == "leader":
+            others = (adopted.get(f"{SPARE_BYTES_SETTING}.{peer.member}") for peer in status.peers)
+            wanted[SPARE_BYTES_SETTING] = min(filter(None, (own, *others)), key=int, default="")
+        return tuple((name, value) for name, value in wanted.items() if adopted.get(name, "") != value)
 
     async def _propose_settings(self, values: tuple[tuple[str, str], ...]) -> None:
         if values:

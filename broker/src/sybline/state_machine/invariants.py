@@ -48,6 +48,8 @@ def check_invariants(state: State) -> None:
     assert state.error_memory.bytes == sum(each.errors.memory_bytes for each in state.queues.values() if each.errors)
     for table, count in OF_QUEUES.items():
         assert state.queue_rows.total(table) == sum(map(count, state.queues.values()))
+        for vhost in state.vhosts.values():
+            assert state.queue_rows.total(table, vhost.number) == sum(map(count, vhost.queues.values()))
     assert all(name in state.queues for name in state.ownership.queues), "no owner outlives its queue"
     assert all(map(state.accounts.user, state.ownership.users)), "no owner outlives its user"
 

@@ -15,6 +15,7 @@ from sybline.state_machine.accounts import identity_login, lease_sessions, login
 from sybline.state_machine.checkpoints import checkpoint
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, ReadPage
 from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_slice
+from sybline.state_machine.dedup.outcomes import list_rejections
 from sybline.state_machine.gaps import replay
 from sybline.state_machine.invariants import check_invariants
 from sybline.state_machine.meta import Decision, Meta, TermStart
@@ -37,12 +38,13 @@ from sybline.state_machine.reads.results import MessagesInLog
 from sybline.state_machine.reads.state import StateReads
 from sybline.state_machine.reads.statistics import StatisticsReads
 from sybline.state_machine.reads.subscriptions import SubscriptionReads
-from sybline.state_machine.replies import AnyReply, Reason, Rejected, Reply
+from sybline.state_machine.replies import AnyReply, PartEnqueued, PartlyEnqueued, Reason, Rejected, Reply
 from sybline.state_machine.settings import cluster
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import job_history
 from sybline.state_machine.streams import rules as streams
 from sybline.state_machine.streams.reads import StreamReads
+from sybline.state_machine.table_shares import find_full_table
 from sybline.state_machine.timing import expiry, suspension
 from sybline.state_machine.vhosts import admin as vhosts
 from sybline.state_machine.vhosts import change_batches, policy_admin
@@ -103,10 +105,17 @@ def _execute(state: State, meta: Meta, command: commands.AnyCommand, *, as_usual
             state.permitted.clear()
             if state.waits.lists and type(command) in _ROUTING_COMMANDS:
                 state.waits.wake(wait_lists.ROUTES)
+    if isinstance(reply, (Rejected, PartlyEnqueued, PartEnqueued)):
+        _count_table_rejections(state, command, reply)
     caller: commands.Caller | None = getattr(command, "caller", None)
     if caller is not None and state.version >= versions.SESSION_EVICTION:
         state.sessions.mark_used(caller.consumer, state.now_ms)
     return reply
+
+
+def _count_table_rejections(state: State, command: commands.AnyCommand, reply: AnyReply) -> None:
+    rejections = [reply] if isinstance(reply, Rejected) else [key.refused for key in list_rejections(command, reply)]
+    state.table_rejections.update(filter(None, map(find_full_table, rejections)))
 
 
 def _decide(state: State, meta: Meta, command: commands.AnyCommand) -> Decision:

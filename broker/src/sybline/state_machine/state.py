@@ -4,7 +4,7 @@ It holds the log clock, the settings, the accounts, the sessions, the virtual ho
 deduplication tables.
 """
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 from typing import Any, Final
@@ -88,6 +88,7 @@ class State:
     __slots__ = (
         "_settings",
         "accounts",
+        "buckets_swept_ms",
         "busy_vhosts",
         "calendar",
         "connection_queues",
@@ -133,6 +134,7 @@ class State:
         "subscribed",
         "subscribed_at",
         "subscribing",
+        "table_rejections",
         "term",
         "term_starts",
         "timers",
@@ -150,6 +152,7 @@ class State:
         self.term = 0  # The term of the last of `term_starts`.
         self.term_starts: tuple[TermStart, ...] = ()
         self.gaps: LogGaps = NO_GAPS
+        self.buckets_swept_ms = 0  # See `flow_control.sweep_buckets`.
         self.calendar = LogTimeConverter()
         self._settings = CommonSettings()
         self.is_expiry_suspended = False  # See `suspension.py`.
@@ -175,9 +178,10 @@ class State:
         self.stream_appends = 0
         self.grown_streams: deque[int] = deque(maxlen=limits.STREAM_APPENDS_KEPT)
         self.watchers: list[dict[QueueKey, None]] = []  # Likewise local; see `StateMachine.watch_queues`.
+        self.table_rejections = Counter[TableShare]()  # Likewise local, for the metrics.
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
-        self.spare_bytes: int | None = None  # Of the leader's memory; see `table_shares.py`.
+        self.spare_bytes: int | None = None  # Of the smallest member; see `table_shares.py`.
         self.numbers: dict[int, Queue] = {}
         self.streams: dict[int, Queue] = {}  # The queues that are streams, by number.
         self.holders: dict[bytes, dict[int, Queue]] = {}  # consumer -> queues with a holding of it
@@ -262,7 +266,7 @@ class State:
 
     def _share_memory(self) -> None:
         spare = self.settings.adopted.get(SPARE_BYTES_SETTING) if self.version >= versions.TABLE_SHARES else None
-        self.spare_bytes = self.producers.spare_bytes = self.retries.spare_bytes = None if spare is None else int(spare)
+        self.spare_bytes = self.producers.spare_bytes = self.retries.spare_bytes = int(spare) if spare else None
 
     def rows_max(self, table: TableShare) -> int:
         """Return how many rows a table that grows with the rate of calls may have."""
@@ -367,7 +371,7 @@ class State:
         queue.shared = SharedByteCounter()
         if queue.errors is not None:
             queue.errors.count_in(ErrorMemory())
-        self.queue_rows.forget(queue.key)
+        self.queue_rows.forget(queue)
         queue.break_reference_cycles()
         self.streams.pop(queue.number, None)
         self.unparking.pop(queue.number, None)

@@ -49,6 +49,9 @@ class StateMachineView(Protocol):
     def table_sizes(self) -> Mapping[str, tuple[int, int]]:
         """Return the rows and the limit of each table that grows with the rate of calls."""
 
+    def count_table_rejections(self) -> Mapping[str, int]:
+        """Return how often each of those tables has rejected new rows."""
+
     def take_deleted_queues(self) -> Mapping[int, QueueCounters]:
         """The final counters of the queues that were deleted since the last call."""
 
@@ -328,7 +331,10 @@ _SUSPENDED: Final = Family(
 )
 _TABLE_ROWS: Final = Family("sybline_table_rows", "gauge", "Rows of a table that grows with the rate of calls.")
 _TABLE_ROWS_MAX: Final = Family(
-    "sybline_table_rows_max", "gauge", "The limit of that table, which follows the leader's memory."
+    "sybline_table_rows_max", "gauge", "The limit of that table, which follows the smallest member's memory."
+)
+_TABLE_REJECTIONS: Final = Family(
+    "sybline_table_rejections_total", "counter", "Calls, and routing keys of a batch, that a full table has rejected."
 )
 _DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
@@ -382,7 +388,12 @@ def render_cluster_totals(machine: StateMachineView, queues: list[QueueStats]) -
         (_DELETED, machine.deleted_messages),
     )
     parts = [render_family(family, [("", value)]) for family, value in values]
-    tables = [(label_text(table=name.replace(" ", "_")), sizes) for name, sizes in machine.table_sizes().items()]
-    parts.append(render_family(_TABLE_ROWS, [(labels, rows) for labels, (rows, _) in tables]))
-    parts.append(render_family(_TABLE_ROWS_MAX, [(labels, most) for labels, (_, most) in tables]))
+    sizes = machine.table_sizes()
+    for family, by_table in (
+        (_TABLE_ROWS, {name: rows for name, (rows, _) in sizes.items()}),
+        (_TABLE_ROWS_MAX, {name: most for name, (_, most) in sizes.items()}),
+        (_TABLE_REJECTIONS, machine.count_table_rejections()),
+    ):
+        samples = [(label_text(table=name.replace(" ", "_")), value) for name, value in by_table.items()]
+        parts.append(render_family(family, samples))
     return "".join(parts)

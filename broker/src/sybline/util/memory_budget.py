@@ -11,7 +11,8 @@ from typing import Final
 from sybline import limits
 from sybline.util.process import LARGE_BUFFER_BYTES
 
-IDLE_BYTES: Final = 56 * limits.MIB  # The memory of an idle member, without its mapped files.
+# Spare memory is counted from here. An idle member's heap is larger (docs/sizing.md).
+IDLE_BYTES: Final = 56 * limits.MIB
 MAPPED_FILES_BYTES: Final = 32 * limits.MIB  # The resident code of the interpreter and its libraries.
 # The spare memory under a limit of 1 GiB. From here on, every buffer has its full size.
 FULL_SPARE_BYTES: Final = int(1024 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES

@@ -212,12 +212,13 @@ def groups_get_exceptions_and_use_tokens(log):
 
 
 @case
-def refilled_buckets_are_freed_after_a_rejection(log):
+def refilled_buckets_are_swept(log):
     log.queue("q", group_rate_limit=1, group_rate_burst=1)
     log.send("q", group="g")
     log.fetch(log.root, "q")
     log.tick(1_000)
-    log.change(lambda: flow_control.free_buckets(log.machine._state, ()))
+    with mock.patch.object(flow_control, "_BUCKET_SWEEP_PERCENT", 0):
+        log.change(lambda: flow_control.sweep_buckets(log.machine._state))
 
 
 @case

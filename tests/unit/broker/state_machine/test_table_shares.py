@@ -1,4 +1,6 @@
-"""Each table that grows with the rate of calls stays within its share of the leader's memory (Z-9)."""
+"""Each table that grows with the rate of calls stays within its share of the memory (Z-9)."""
+
+import random
 
 import pytest
 
@@ -6,11 +8,16 @@ from sybline import limits
 from sybline.service.error_mapping import rejection_error
 from sybline.state_machine import commands as c
 from sybline.state_machine import table_shares as tables
+from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
+from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import join_headers
-from sybline.state_machine.queues import orphans
+from sybline.state_machine.queues import flow_control, orphans
 from sybline.state_machine.queues.leases import deleted_messages
 from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason
+from sybline.util.memory_budget import IDLE_BYTES
+from tests.support.checkpoints import PageStore
+from tests.support.command_log import CommandLog
 from tests.support.replicas import batch, frame, header_set
 from tests.support.schedules import occurrence
 from tests.support.table_shares import limit_table
@@ -33,10 +40,14 @@ def rows(log, table):
     return log.machine.table_sizes()[table.what][0]
 
 
-def test_shares_fit_into_the_spare_memory(log):
+def test_all_tables_fit_beside_the_caches_at_256mi_and_with_their_reserves_beyond(log):
     shares = [each for each in vars(tables).values() if isinstance(each, tables.TableShare)]
-    assert sum(each.percent for each in shares) <= 100
     assert {each.what for each in shares} == set(log.machine.table_sizes())
+    spare_bytes = int(256 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES
+    assert sum(each.rows_max(spare_bytes) * each.row_bytes for each in shares) <= 39 * limits.MIB
+    assert tables.IDEMPOTENCY_KEYS.rows_max(spare_bytes) > 500 * limits.IDEMPOTENCY_WINDOW_MS // 1000
+    caches_percent = 25
+    assert sum(each.percent for each in shares) * (100 + limits.RESERVE_PERCENT) / 100 + caches_percent < 95
 
 
 def test_new_idempotency_keys_wait_for_expiry_or_more_memory_and_duplicates_still_work(log, monkeypatch):
@@ -48,6 +59,7 @@ def test_new_idempotency_keys_wait_for_expiry_or_more_memory_and_duplicates_stil
 
     assert [publish(key).duplicate for key in "abb"] == [False, False, True]
     assert_full(publish("c"), tables.IDEMPOTENCY_KEYS)
+    assert log.machine.count_table_rejections()["idempotency keys"] == 1
     limit_table(log, monkeypatch, tables.IDEMPOTENCY_KEYS, 3)
     assert not publish("c").duplicate
     log.tick(limits.IDEMPOTENCY_WINDOW_MS)
@@ -55,7 +67,7 @@ def test_new_idempotency_keys_wait_for_expiry_or_more_memory_and_duplicates_stil
 
 
 def test_timed_unique_keys_of_all_queues_share_a_limit_that_spares_other_publishes(log, monkeypatch):
-    limit_table(log, monkeypatch, tables.TIMED_UNIQUE_KEYS, 4)
+    limit_table(log, monkeypatch, tables.TIMED_UNIQUE_KEYS, 8)
     for name in ("hog", "small"):
         log.queue(name, unique_for_ms=1_000)
     log.queue("until", unique_until="ack")
@@ -63,9 +75,9 @@ def test_timed_unique_keys_of_all_queues_share_a_limit_that_spares_other_publish
     def send(queue, key):
         return log.send(queue, headers={"x-deduplication-header": key})
 
-    assert [type(send("hog", key)) for key in "abcd"] == [Enqueued] * 4
+    assert [type(send("hog", key)) for key in "abcdwxyz"] == [Enqueued] * 8
     assert_full(send("hog", "e"), tables.TIMED_UNIQUE_KEYS)
-    assert log.stats("hog").unique_keys_max == 4
+    assert log.stats("hog").unique_keys_max == 8
     assert send("hog", "a").keys[0].refused.reason is Reason.DUPLICATE
     assert [type(each) for each in (log.send("hog"), send("until", "a"), send("small", "a"))] == [Enqueued] * 3
     assert_full(send("small", "b"), tables.TIMED_UNIQUE_KEYS)
@@ -74,9 +86,22 @@ def test_timed_unique_keys_of_all_queues_share_a_limit_that_spares_other_publish
     assert_full(mixed, tables.TIMED_UNIQUE_KEYS)
     assert mixed.keys[0].stored == 1
     log.do(c.DeleteQueue(log.root, "small"))
-    assert rows(log, tables.TIMED_UNIQUE_KEYS) == 4
+    assert rows(log, tables.TIMED_UNIQUE_KEYS) == 8
+    assert log.machine.count_table_rejections()["timed unique keys"] == 3
     log.tick(3_000)
     assert type(send("hog", "e")) is Enqueued
+
+
+def test_queues_of_one_virtual_host_leave_a_reserve_to_the_others(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.TIMED_UNIQUE_KEYS, 8)
+    log.do(c.PutVhost(log.root, "other", c.VhostSettings()))
+
+    def count_stored(name, by):
+        log.queue(name, unique_for_ms=1_000, by=by)
+        return sum(type(log.send(name, by=by, headers={"x-deduplication-header": n})) is Enqueued for n in "abcdefghi")
+
+    assert [count_stored(name, log.root) for name in "abc"] == [8, 1, 0]
+    assert count_stored("a", log.root.in_vhost(1)) == 1
 
 
 def test_new_groups_wait_until_buckets_have_refilled_also_those_of_an_idle_queue(log, monkeypatch):
@@ -91,8 +116,21 @@ def test_new_groups_wait_until_buckets_have_refilled_also_those_of_an_idle_queue
     assert [type(log.send("idle", group="a")), type(log.send("busy"))] == [Enqueued] * 2
     assert log.fetch(log.root, "idle") == [], "no group may exceed its rate"
     log.tick(1_000)
-    assert_full(log.send("busy", group="new"), tables.GROUP_RATES)
     assert type(log.send("busy", group="new")) is Enqueued
+
+
+def test_refilled_buckets_go_without_a_publish_which_an_alarm_would_block(log, monkeypatch):
+    monkeypatch.setattr(flow_control, "_BUCKETS_PER_SWEEP", 2)
+    for name, period_ms in (("slow", 3_600_000), ("fast", 1_000)):
+        log.queue(name, group_rate_limit=1, group_rate_burst=1, group_rate_period_ms=period_ms)
+        for group in "abc":
+            log.send(name, group=group)
+        log.settle(log.root, name, log.fetch(log.root, name))
+    limit_table(log, monkeypatch, tables.GROUP_RATES, 4)
+    for _ in range(12):
+        log.tick(1_000)
+    assert rows(log, tables.GROUP_RATES) == 3
+    assert log.machine.next_due_ms() > log.now_ms + 1_000
 
 
 def test_new_schedules_are_rejected(log, monkeypatch):
@@ -133,6 +171,24 @@ def test_longest_idle_producer_is_forgotten(log, monkeypatch):
     for producer in (b"a", b"b", b"c"):
         log.do(frame(log.root, ("q", b"body"), producer=producer, sequence=1))
     assert [log.machine.last_sequence(log.root, each) for each in (b"a", b"b", b"c")] == [0, 1, 1]
+
+
+@pytest.mark.slow
+def test_restarted_member_stops_at_the_same_rows_in_a_random_log(monkeypatch):
+    seed = random.randrange(1 << 32)
+    print("seed", seed)
+    rows_max = {tables.SESSIONS: 40, tables.REMEMBERED_ACKS: 60}
+    monkeypatch.setattr(
+        tables.TableShare, "rows_max", lambda table, spare: 1_000 if spare is None else rows_max.get(table, 2)
+    )
+    first = c.RaiseVersion(versions.KNOWN), c.AdoptSettings(((tables.SPARE_BYTES_SETTING, "0"),))
+    machine, restarted, pages = StateMachine(), StateMachine(), PageStore()
+    for meta, command in CommandLog(seed).write(600, first):
+        assert machine.apply(meta, command) == restarted.apply(meta, command)
+        if meta.index % 10 == 0:  # The invariants refresh the totals, so they must not run after every command.
+            restarted = pages.restart(restarted)
+            assert (machine.dump(), machine.next_due_ms()) == (restarted.dump(), restarted.next_due_ms())
+            machine.check_invariants()
 
 
 def test_records_of_deleted_messages_and_orphans_replace_the_oldest(log, monkeypatch):

@@ -74,6 +74,7 @@ class Root(Stored, frozen=True):
     corrections: CorrectionRows = ()
     hashed_keys: bytes = b""
     gaps: LogGaps = NO_GAPS
+    buckets_swept_ms: int = 0
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -93,6 +94,7 @@ class Root(Stored, frozen=True):
         "corrections": versions.LASTING_TOTALS,
         "gaps": versions.LOG_GAPS,
         "hashed_keys": versions.HASHED_IDEMPOTENCY_KEYS,
+        "buckets_swept_ms": versions.TABLE_SHARES,
     }
 
 
@@ -138,6 +140,7 @@ def begin_checkpoint(state: State, capture: Capture) -> Capture:
         corrections=state.corrections.rows(),
         hashed_keys=state.idempotency.hashed.add_to_checkpoint(capture),
         gaps=state.gaps,
+        buckets_swept_ms=state.buckets_swept_ms,
     )
     capture.set_root(_encoder.encode(versions.without_trailing_defaults(root)))
     return capture
@@ -215,7 +218,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.ownership.load(root.ownership, reader)
     state.calendar = LogTimeConverter.decode(root.calendar)
     state.is_expiry_suspended = root.is_expiry_suspended
-    state.term_starts, state.gaps = root.term_starts, root.gaps
+    state.term_starts, state.gaps, state.buckets_swept_ms = root.term_starts, root.gaps, root.buckets_swept_ms
     state.term = root.term_starts[-1].term if root.term_starts else 0
     state.corrections = Corrections(root.corrections)
     state.subscribing = dict(root.subscribing)
@@ -299,7 +302,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
     third = *second, state.ownership.dump(expand), state.calendar.encode(), exchanges, sorted(state.subscribing.items())
     if state.version < versions.VHOSTS:
         return third
-    suspension = filter(None, (state.is_expiry_suspended,))
+    if_set = filter(None, (state.is_expiry_suspended, state.buckets_swept_ms))
     return (
         *third,
         state.waits.encode(),
@@ -307,7 +310,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
         state.next_vhost,
         vhosts,
         *_vhost_shares(state),
-        *suspension,
+        *if_set,
         *state.term_starts,
         *state.corrections.rows(),
         *([state.gaps] if state.gaps.entries else ()),

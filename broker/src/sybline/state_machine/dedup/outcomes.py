@@ -5,8 +5,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from sybline.state_machine.commands import EnqueueRun
-from sybline.state_machine.replies import KeyRejected, PartlyEnqueued, Reason, Rejected
+from sybline.state_machine.commands import AnyCommand, EnqueueFrame, EnqueueRun
+from sybline.state_machine.replies import AnyReply, KeyRejected, PartEnqueued, PartlyEnqueued, Reason, Rejected
 
 _DUPLICATE: Final = Rejected(Reason.DUPLICATE)
 
@@ -29,3 +29,10 @@ def message_outcomes(runs: Iterable[EnqueueRun], reply: PartlyEnqueued) -> Itera
             # A full queue has not skipped a message that it has dropped as a duplicate.
             yield next((each for each in missed if each.subject not in dropping), _DUPLICATE if dropping else None)
         seen[number] += run.count
+
+
+def list_rejections(command: AnyCommand, reply: AnyReply) -> Sequence[KeyRejected]:
+    """Return the rejected routing keys of a publish that was stored in part, without those of its earlier parts."""
+    if isinstance(reply, PartEnqueued) and isinstance(command, EnqueueFrame):
+        return next((each.keys for each in reply.rejected if each.sequence == command.sequence), ())
+    return reply.keys if isinstance(reply, PartlyEnqueued) else ()

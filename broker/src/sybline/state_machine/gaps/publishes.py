@@ -14,6 +14,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, EnqueueNumbered, PositionRange, uniform_size_runs
+from sybline.state_machine.dedup.outcomes import list_rejections
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.occurrences import read_occurrence
@@ -29,8 +30,6 @@ from sybline.state_machine.replies import (
     AnyReply,
     Enqueued,
     KeyRejected,
-    PartEnqueued,
-    PartlyEnqueued,
     Reason,
     Rejected,
 )
@@ -58,7 +57,7 @@ def replay_publish(state: State, meta: Meta, command: Enqueue, execute: Callable
             return earlier
     reply = execute()
     if not isinstance(reply, Rejected):
-        rejections = _list_rejections(command, reply)
+        rejections = list_rejections(command, reply)
     elif reply.reason in _CERTAIN:
         return reply
     else:
@@ -76,12 +75,6 @@ def _is_well_formed(command: Enqueue) -> bool:
     except ValueError:
         return False
     return True
-
-
-def _list_rejections(command: Enqueue, reply: AnyReply) -> Sequence[KeyRejected]:
-    if isinstance(reply, PartEnqueued) and isinstance(command, EnqueueFrame):
-        return next((each.keys for each in reply.rejected if each.sequence == command.sequence), ())
-    return reply.keys if isinstance(reply, PartlyEnqueued) else ()
 
 
 def _join_retry(state: State, publish: "_Publish", user: str, reply: AnyReply, *, is_stored: bool) -> bool:

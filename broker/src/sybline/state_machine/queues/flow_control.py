@@ -8,6 +8,7 @@ These functions mutate the state while a command is applied, and cannot fail.
 from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Final
+from zlib import crc32
 
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.queues.queue import Queue
@@ -19,12 +20,14 @@ from sybline.state_machine.queues.structures.throttle import Throttle
 from sybline.state_machine.queues.structures.turns import GroupLimitProgress, GroupRoundRobin
 from sybline.state_machine.replies import Rejected
 from sybline.state_machine.state import State
-from sybline.state_machine.table_shares import GROUP_RATES, OF_QUEUES
+from sybline.state_machine.table_shares import GROUP_RATES
 from sybline.state_machine.vhosts import shares
 
 SWEPT_PER_TICK_MAX: Final = 1_000  # Rows of marks. Each takes up to 20 us.
 WOKEN_PER_TICK_MAX: Final = 1_000  # Groups. Each takes about 10 us.
-_VISITS_PER_REJECTION: Final = 256  # Buckets. Each takes about 5 us.
+_BUCKETS_PER_SWEEP: Final = 2_000  # Each takes about 5 us.
+_BUCKET_SWEEP_MS: Final = 1_000
+_BUCKET_SWEEP_PERCENT: Final = 75  # Of the buckets' share of the memory.
 
 
 def apply_flow_options(state: State, queue: Queue, before: QueueFeatures) -> None:
@@ -90,13 +93,27 @@ def check_new_groups(state: State, queues: Iterable[Queue], groups: Iterable[str
     return None
 
 
-def free_buckets(state: State, queues: Iterable[Queue]) -> None:
-    """Delete some refilled buckets of these queues, and of the one with the most, which may be idle."""
-    for queue in (*queues, max(state.queues.values(), key=OF_QUEUES[GROUP_RATES])):
-        if queue.group_limits is not None:
-            queue.mark_dirty()
-            groups = () if queue.marked is None else queue.marked.groups
-            queue.group_limits.forget_buckets(_VISITS_PER_REJECTION, state.now_ms, groups)
+def bucket_sweep_due_ms(state: State) -> int | None:
+    """Return when a tick must look for refilled buckets. While there are few, only new ones displace them."""
+    is_crowded = state.queue_rows.total(GROUP_RATES) * 100 > state.rows_max(GROUP_RATES) * _BUCKET_SWEEP_PERCENT
+    return state.buckets_swept_ms + _BUCKET_SWEEP_MS if is_crowded else None
+
+
+def sweep_buckets(state: State) -> None:
+    """Delete some refilled buckets. Those of an idle queue would otherwise shut out new groups, or keep an alarm on."""
+    if (due_ms := bucket_sweep_due_ms(state)) is None or due_ms > state.now_ms:
+        return
+    state.buckets_swept_ms, left = state.now_ms, _BUCKETS_PER_SWEEP
+    queues = state.queue_rows.list_queues(GROUP_RATES)
+    first = crc32(state.index.to_bytes(8)) % len(queues)  # Each queue comes first now and then.
+    for queue in queues[first:] + queues[:first]:
+        if left <= 0 or queue.group_limits is None:
+            return
+        visits, groups = min(left, queue.group_limits.bucket_count), () if queue.marked is None else queue.marked.groups
+        left -= visits
+        queue.mark_dirty()
+        queue.group_limits.forget_buckets(visits, state.now_ms, groups)
+        state.timers.group_rates.arm(queue)  # A visit applies a changed rate.
 
 
 def wake_groups(state: State) -> None:

@@ -6,6 +6,7 @@ A result may be stale unless the caller has waited for a read barrier. Results a
 from collections.abc import Sequence
 
 from sybline import limits
+from sybline.state_machine import table_shares
 from sybline.state_machine.commands import Caller, Enqueue
 from sybline.state_machine.declared.stored_options import DEFAULT_FEATURES, QueueFeatures
 from sybline.state_machine.queues import live_bodies, recovered
@@ -106,6 +107,10 @@ class StateReads:
     def lost_entries(self) -> int:
         """Return how many log entries the recoveries of this cluster have lost."""
         return self._state.gaps.entries
+
+    def count_table_rejections(self) -> dict[str, int]:
+        """Return how often each table has rejected new rows, since this member has loaded the state (Z-9)."""
+        return {table.what: self._state.table_rejections[table] for table in table_shares.REJECTING}
 
     def count_kept_messages(self) -> list[KeptMessages]:
         """Return what the replay after a gap in the log has kept, and nobody has redriven or deleted since."""

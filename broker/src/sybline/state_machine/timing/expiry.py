@@ -68,6 +68,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         policy_admin.refresh_policies_in_next_vhost(state)
         flow_control.apply_changed_group_limits(state)
         flow_control.wake_groups(state)
+        flow_control.sweep_buckets(state)
         uniqueness.delete_expired_keys(state)
         error_budget.trim(state)
         return Done()
@@ -90,8 +91,9 @@ def _due_times(state: State) -> Iterator[int]:
     for timers in (state.timers.delays, state.timers.schedules, state.timers.unique_keys, *deleting):
         if (due_ms := timers.next_due_ms()) is not None:
             yield due_ms - state.calendar.timer_offset_ms
-    if (due_ms := subscriptions.next_due_ms(state)) is not None:
-        yield due_ms
+    for due_ms in (subscriptions.next_due_ms(state), flow_control.bucket_sweep_due_ms(state)):
+        if due_ms is not None:
+            yield due_ms
     memories = (state.idempotency, state.producers, state.retries, state.requests)
     queues = (state.timers.surpluses, state.timers.sweeps, state.timers.group_rates)
     for part in (*queues, state.sessions, state.outside, state.accounts.operations, *memories):

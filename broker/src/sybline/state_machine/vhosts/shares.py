@@ -131,9 +131,14 @@ def check_new_queues(state: State, caller: Caller, added: int) -> Rejected | Non
 
 
 def check_queue_table(state: State, table: table_shares.TableShare, queue: Queue) -> Rejected | None:
-    """Return a rejection unless a queue may add a row to a table that all queues share. Small ones use the reserve."""
-    most, own = state.rows_max(table), table_shares.OF_QUEUES[table](queue)
-    fits = fits_limit_or_reserve(most, own=own + 1, total=state.queue_rows.total(table) + 1)
+    """Return a rejection unless a queue may add a row to a table that all queues share.
+
+    Half of the reserve is open to any small queue. The rest is for small virtual hosts, so none can take it all.
+    """
+    most, total = state.rows_max(table), state.queue_rows.total(table) + 1
+    fits = fits_limit_or_reserve(most, own=state.queue_rows.total(table, queue.vhost) + 1, total=total) or (
+        2 * max(total - most, table_shares.OF_QUEUES[table](queue) + 1) <= percent_of(most, limits.RESERVE_PERCENT)
+    )
     return None if fits else Rejected(Reason.LIMIT, table.what, (most,))
 
 
