@@ -236,11 +236,11 @@ async def test_occurrence_and_message_of_a_delayed_exchange_each_arrive_once_bes
     await scene.set_pause(True)
     channel, arguments = await scene.amqp.channel(), {"x-delayed-type": "fanout"}
     await channel.call("exchange.declare", exchange="later", exchange_type="x-delayed-message", arguments=arguments)
-    await scene.broker.publish("q", JOBS[1], exchange="later", delay=1, group=TENANT, unique_key="delayed")
     await scene.broker.create_queue("full", max_messages=1)
     await scene.broker.publish("full", b"stays")
-    for name in ("full", "q"):
-        await scene.broker.bind(name, exchange="later")
+    await scene.broker.bind("full", exchange="later")
+    await scene.broker.publish("q", JOBS[1], exchange="later", delay=1, group=TENANT, unique_key="delayed")
+    await scene.broker.bind("q", exchange="later")
     headers = occurrence(scene.api.log.now_ms())
     for scheduler in "ab":
         await scene.broker.publish("q", JOBS[0], headers=headers, group=TENANT, unique_key=scheduler)

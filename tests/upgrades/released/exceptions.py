@@ -9,6 +9,7 @@ OLDER = "It starts a release before 0.11.0, whose programs need not work any lon
 TRANSPORT = "It uses Celery's transport sybline://, which is gone."
 BELOW_FLOOR = "Its members serve at a state version below 11."
 PRIVATE = "It uses a private name that is gone. Today's test has the same steps."
+TENANT_KEYS = "It expects the option unique_per_tenant to matter. A unique key now always includes the tenant."
 PREFETCH = "It waits until a dramatiq worker has two jobs for one thread. The second one would start despite a pause."
 
 # A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
@@ -60,8 +61,17 @@ TESTS: dict[str, str] = {
     "frameworks/jobs/test_beats.py::test_no_occurrence_is_doubled_or_missing_while": TRANSPORT,
     "frameworks/jobs/test_beats.py::test_scheduler*release_0_8": OLDER,
     "frameworks/jobs/test_celery_history.py::test_release_0_8": OLDER,
+    "frameworks/jobs/test_celery_pools.py::test_spawned_worker_keeps_what_it_cannot_finish": (
+        "It expects a retry to become a dead letter in its full queue. Today's test shows that the retry runs."
+    ),
     "frameworks/jobs/test_workers.py::test_jobs_start_once_through_a_stop_a_rolling": TRANSPORT,
     "integration/amqp/test_amqp_drain.py::test_job_on_a_member_of_release_0_6": OLDER,
+    "unit/broker/amqp/test_delayed_exchange.py::test_unroutable_message_does_not_take_the_delayed_ones": (
+        "Over gRPC, a delayed exchange rejects a message without a route at once (R-14)."
+    ),
+    "unit/broker/amqp/test_nacking_queues.py::test_vhost_quota_rejections_are_counted": (
+        "It calls a private function that has a further argument now. Today's test has the same steps."
+    ),
     "unit/broker/celery/test_beat.py::*[('amqp', 8)": BELOW_FLOOR,
     "unit/broker/celery/test_beat.py::test_batch_sends_each_entry_once": PRIVATE,
     "unit/broker/celery/test_beat.py::test_running_schedulers_begin_to_claim": BELOW_FLOOR,
@@ -70,8 +80,12 @@ TESTS: dict[str, str] = {
     "unit/broker/celery/test_resends.py::test_resent_part_of_a_chord*[9]": BELOW_FLOOR,
     "unit/broker/celery/test_resends.py::test_retry_after_the_timeout_of_the_grpc_transport": TRANSPORT,
     "unit/broker/celery/test_sending.py::test_expired_task_frees_its_key*[9-": BELOW_FLOOR,
+    "unit/broker/celery/test_sending.py::test_eager_mode_rejects*needs the option unique": TENANT_KEYS,
+    "unit/broker/celery/test_sending.py::test_task_chooses_what_an_inherited_tenant_means[options0": TENANT_KEYS,
+    "unit/broker/celery/test_sending.py::test_tenant_from_a_function_is_part_of_the_key[options1": TENANT_KEYS,
     "unit/broker/celery/test_setup.py::test_old_cluster": BELOW_FLOOR,
     "unit/broker/celery/test_setup.py::test_worker_at_state_version_8": BELOW_FLOOR,
+    "unit/broker/celery/test_worker_start.py::test_manual_names_every_patch": "It reads the manual of its release.",
     "unit/broker/celery/test_worker_start.py::test_own_transport": TRANSPORT,
     "unit/broker/client/test_acks.py::test_consume_rpc_stays_open_with_an_old_member": BELOW_FLOOR,
     "unit/broker/client/test_acks.py::test_keepalives_continue_during_processing": PRIVATE,

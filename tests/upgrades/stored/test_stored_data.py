@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from sybline import limits
 from sybline.state_machine import versions
 from tests.support import stored_releases
 from tests.support.backups import Store, succeeded
@@ -50,6 +51,19 @@ def load_expected(release: str) -> Manifest:
                 if "owner" in user:  # A restore disables it (M-6).
                     question.restored = question.answer | {"users": [user | {"roles": ["DENY", *user["roles"]]}]}
     return manifest
+
+
+def lift_bounds(questions: list[Question]) -> None:
+    """State version 12 lifts the limits that the job defaults had given a dead-letter queue (Q-10)."""
+    bounded = {"max_messages": 100_000, "max_bytes": 256 * limits.MIB, "overflow": "drop_oldest"}
+    for queue in (each.answer.get("queue", {}) for each in questions if each.method == "Queues.GetQueue"):
+        if "dead_letters_of" in queue and queue.get("definition", {}).get("options") == bounded:
+            queue["limits"], queue["definition"]["options"] = (
+                {"messages": limits.QUEUE_NUMBER_MAX},
+                {"overflow": "reject"},
+            )
+            queue["options"] |= {"max_messages": limits.QUEUE_NUMBER_MAX, "max_bytes": 0}
+            del queue["options"]["overflow"]
 
 
 async def assert_answers(member: Member, questions: list[Question], *, is_restored: bool = False) -> None:
@@ -122,6 +136,7 @@ async def test_killed_cluster_upgrades_with_all_its_contents_even_before_the_thi
             await assert_answers(cluster[number], manifest.reads)
         await cluster.restart(3)
         await wait_for_version(cluster, versions.KNOWN)
+        lift_bounds(manifest.reads)
         await assert_answers(cluster[3], manifest.reads)
         await assert_answers(cluster[1], manifest.changes)
         for number in cluster.members:
@@ -139,6 +154,7 @@ async def test_backup_restores_with_all_its_contents(release: str, name: str, tm
         succeeded(await store.restore(cluster[1], "--voters", "1", *key_flags(tmp_path, name)))
         await cluster.start_and_wait()
         await wait_for_version(cluster, versions.KNOWN)
+        lift_bounds(manifest.reads)
         await assert_answers(cluster[1], manifest.reads + manifest.changes, is_restored=True)
 
 
