@@ -293,7 +293,8 @@ class Sequence:
         self._apply(_with_unique_keys(rng, sent) if rng.random() < 0.5 else sent)
         for name in rng.sample(QUEUES, rng.randint(1, 3)):
             self._apply(c.AddBinding(self.root, LATER, key, name))
-        if ids := ranges_of(each.id for each in self.model.queues[HELD].messages if rng.random() < 0.1):
+        held = self.model.queues[HELD].messages if HELD in self.model.queues else ()  # It needs a routable message.
+        if ids := ranges_of(each.id for each in held if rng.random() < 0.1):
             self._apply(rng.choice((c.RunNow(self.root, HELD, ids), c.Purge(self.root, HELD, False, ids))))
 
     def use_schedule(self, rng: Random) -> None:

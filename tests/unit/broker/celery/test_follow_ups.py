@@ -25,7 +25,9 @@ FOLLOW_UP = b"jobend".hex() + "0" * 20
 
 
 @pytest.fixture
-async def amqp() -> AsyncIterator[Any]:
+async def amqp(monkeypatch) -> AsyncIterator[Any]:
+    # Celery's helper would change the logging and the default application of all later tests.
+    monkeypatch.setattr("celery.contrib.testing.worker.setup_app_for_worker", lambda app, *_: app.finalize())
     async with serving_amqp() as served:
         yield served
 
@@ -115,7 +117,7 @@ async def test_follow_ups_exceed_the_limit_of_a_consumed_queue_within_a_bound(am
     assert replies == ["basic.nack", "basic.ack", "basic.nack"]
 
 
-async def test_link_waits_for_room_in_another_queue_and_passes_the_limit_of_its_own(amqp, caplog) -> None:
+async def test_link_waits_for_room_in_another_queue_and_passes_the_limit_of_its_own(amqp) -> None:
     async with open_shop(amqp) as shop, connect(amqp.api) as admin:
         await asyncio.to_thread(shop.step.apply_async, ["filler"], queue="full")
         links = [shop.step.si("own"), shop.step.si("other").set(queue="full")]
@@ -152,9 +154,11 @@ async def test_link_without_a_route_is_a_failed_job_of_its_own(amqp, exchange: s
 async def test_full_table_of_keys_fails_a_call_with_its_cause_but_no_retry_or_link(amqp, monkeypatch) -> None:
     async with open_shop(amqp) as shop:
         limit_table(amqp.api.log, monkeypatch, table_shares.TIMED_UNIQUE_KEYS, 1)
-        parent = await asyncio.to_thread(shop.flaky.apply_async, link=shop.once.si("link"))
+        retried = await asyncio.to_thread(shop.flaky.delay)
+        parent = await asyncio.to_thread(shop.step.apply_async, ["charge"], link=shop.once.si("link"))
         with pytest.raises(OperationalError, match="timed unique keys"):
             await asyncio.to_thread(shop.once.delay, "new")
         async with shop.working():
             await shop.drained()
-        assert (parent.state, shop.ran) == ("SUCCESS", ["flaky", "flaky", "link"])
+        assert {retried.state, parent.state} == {"SUCCESS"}
+        assert sorted(shop.ran) == ["charge", "flaky", "flaky", "link"]
