@@ -90,6 +90,9 @@ class Machine:
     def table_sizes(self) -> dict[str, tuple[int, int]]:
         return {"idempotency keys": (7, 300_000)}
 
+    def count_table_rejections(self) -> dict[str, int]:
+        return {"idempotency keys": 2}
+
 
 STATUS = ReplicationStatus(
     member=1,
