@@ -121,7 +121,7 @@ def test_unowned_service_with_a_conflicting_name_causes_no_repeated_writes(api: 
     where = {"name": names.client_service, "namespace": names.namespace}
     api.create({**service, "metadata": where})
     api.apply(cluster(names, image=IMAGE))
-    settled(api, names)
+    settled(api, names, pods=0)
     assert told(api, names)["Stalled"]["reason"] == "ForeignObject"
     assert api.get("v1", "Secret", names.namespace, names.admin_secret) is None
     hours = [f"2026-01-02T{hour:02}:00:00Z" for hour in range(3)]
@@ -134,7 +134,7 @@ def test_an_applications_secret_is_used_only_once_it_is_marked_for_the_cluster(
     where, login = {"name": names.admin_secret, "namespace": names.namespace}, {"username": "a", "password": "b"}
     api.create({"apiVersion": "v1", "kind": "Secret", "metadata": where, "stringData": login})
     api.apply(cluster(names, image=IMAGE))
-    settled(api, names)
+    settled(api, names, pods=0)
     workload = ("apps/v1", "StatefulSet", names.namespace, names.stateful_set)
     stalled = told(api, names)["Stalled"]
     assert (stalled["reason"], api.get(*workload)) == ("ForeignObject", None)
@@ -146,7 +146,7 @@ def test_an_applications_secret_is_used_only_once_it_is_marked_for_the_cluster(
 def assert_steady_state(api: KubernetesApi, names: Names, times: list[str], *, writes: int) -> None:
     """Check the writes of some reconciles. The status quotes the scheduler, whose message changes with the nodes."""
     pods = api.list("v1", "Pod", names.namespace, names.selector)
-    settled(api, names)
+    settled(api, names, pods=len(pods))
     before = api.writes
     for now in times:
         reconcile_once(api, names, now=now)

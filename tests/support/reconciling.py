@@ -13,7 +13,7 @@ def reconcile_once(api: KubernetesApi, names: Names, *, now: str = NOW) -> float
     return reconcile(Context(api, IMAGE, now=lambda: now), names.namespace, names.cluster)
 
 
-def settled(api: KubernetesApi, names: Names) -> None:
+def settled(api: KubernetesApi, names: Names, *, pods: int = 3) -> None:
     """Reconcile until nothing is written and every pod is reported as unschedulable."""
 
     def is_quiet() -> bool:
@@ -22,7 +22,7 @@ def settled(api: KubernetesApi, names: Names) -> None:
         body = api.get(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster)
         assert body is not None
         rows = body["status"].get("members", [])
-        return api.writes == before and len(rows) == 3 and all(row["trouble"] for row in rows)
+        return api.writes == before and len(rows) == pods and all(row["trouble"] for row in rows)
 
     wait_for("a reconcile that writes nothing", is_quiet, deadline_s=60.0)
 

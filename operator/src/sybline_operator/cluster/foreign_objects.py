@@ -77,7 +77,7 @@ def find_foreign_objects(api: KubernetesApi, wanted: Wanted, *, is_bootstrap: bo
             if not is_rejection(error):
                 raise
             continue  # Each write reads the object first, and reports this.
-        if found is None or belongs_to_cluster(found, names):
+        if found is None or belongs_to_cluster(found, names) or certificates.is_issued_secret(found, names):
             continue
         outlives_cluster = kind == "Secret" and name in (*names.retained_secrets, names.issued_secret)
         if not outlives_cluster or not (is_secret_for_cluster(found, names) or is_continued()):

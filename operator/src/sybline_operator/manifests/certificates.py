@@ -7,6 +7,7 @@ from typing import Final
 from sybline_operator.json_object import Json
 from sybline_operator.manifests.common import Wanted, metadata
 from sybline_operator.manifests.user_metadata import with_user_metadata
+from sybline_operator.names import Names
 
 TLS_DIRECTORY: Final = "/etc/sybline/tls"
 CERTIFICATE_API: Final = "cert-manager.io/v1"
@@ -50,6 +51,13 @@ def ca_secret(wanted: Wanted, data: dict[str, str], *, request: str) -> Json:
     body = _secret(wanted, wanted.names.ca_secret, data, {REQUEST_ANNOTATION: request})
     del body["metadata"]["ownerReferences"]
     return body
+
+
+def is_issued_secret(found: Json, names: Names) -> bool:
+    """Return whether cert-manager has written this object for the cluster's Certificate."""
+    about = found["metadata"]
+    ordered_as = (about.get("annotations") or {}).get("cert-manager.io/certificate-name")
+    return (about["name"], ordered_as) == (names.issued_secret, names.certificate)
 
 
 def issued_secret(wanted: Wanted, data: dict[str, str]) -> Json:

@@ -35,8 +35,7 @@ class SourceUnusable(Exception):
         self.reason = reason
 
 
-CERT_MANAGER_ANNOTATION: Final = "cert-manager.io/certificate-name"  # cert-manager sets it on its Secrets …
-ISSUER_ANNOTATION: Final = "cert-manager.io/issuer-name"  # … and this one, with the issuer
+ISSUER_ANNOTATION: Final = "cert-manager.io/issuer-name"  # cert-manager sets it on its Secrets.
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +212,7 @@ class Source:
     def _check_issued_secret(self, found: Json | None) -> None:
         """Fail unless the operator or cert-manager created this Secret for this cluster, since both overwrite it."""
         names = self._wanted.names
-        if found is not None and _annotations(found).get(CERT_MANAGER_ANNOTATION) != names.certificate:
+        if found is not None and not certificates.is_issued_secret(found, names):
             self._check_operator_owns(found, names.issued_secret)
 
     def _check_operator_owns(self, found: Json, name: str) -> None:
