@@ -195,6 +195,8 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/beat/own_tick.py",  # It looks at the error, and raises it.
         "broker/src/sybline/celery/messages.py",  # It drops an option that it cannot encode, with a warning.
         "broker/src/sybline/celery/application/connections.py",  # It logs the error of the function in broker_password.
+        "broker/src/sybline/celery/channels.py",  # It drops the connection of an interrupted send, and raises again.
+        "broker/src/sybline/celery/application/senders/unsent_links.py",  # It names the task, and raises again.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.
         "broker/src/sybline/celery/application/workers/background.py",  # It logs the error of a backend or a hook.
         "broker/src/sybline/celery/application/senders/batches.py",  # It completes its report, and raises again.

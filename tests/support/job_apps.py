@@ -12,6 +12,8 @@ from typing import Any
 from urllib.parse import quote
 
 import sybline
+from tests.support.certificates import IDENTITY, Authority, write_material
+from tests.support.channels import Trust
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, Cluster
 from tests.support.waiting import HANG_S, wait_until
 
@@ -48,11 +50,18 @@ class JobApp:
             command = [PYTHON, "-m", *arguments]
             self._worker = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True, **self._options)
 
+    def signal_worker(self, number: int) -> None:
+        assert self._worker is not None
+        self._worker.send_signal(number)
+
+    async def wait_for_exit(self) -> int:
+        assert self._worker is not None
+        return await asyncio.to_thread(self._worker.wait, HANG_S)
+
     async def stop_worker(self) -> None:
         """Shut the worker down gracefully."""
-        assert self._worker is not None
-        self._worker.terminate()
-        assert await asyncio.to_thread(self._worker.wait, HANG_S) == 0
+        self.signal_worker(signal.SIGTERM)
+        assert await self.wait_for_exit() == 0
 
     def _kill_worker(self) -> None:
         if self._worker is not None:
@@ -89,9 +98,17 @@ class JobApp:
 
 
 @asynccontextmanager
-async def serving_jobs(directory: Path, module: str) -> AsyncIterator[tuple[JobApp, sybline.Broker, str]]:
-    """Yield an application on one member, a client of that member, and its address."""
-    with Cluster(directory / "cluster", members=1, amqp=True) as cluster:
+async def serving_jobs(
+    directory: Path, module: str, *, authority: Authority | None = None
+) -> AsyncIterator[tuple[JobApp, sybline.Broker, str]]:
+    """Yield an application on one member, a client of that member, and its address. `authority` turns TLS on."""
+    options: dict[str, Any] = {}
+    if authority is not None:
+        write_material(directory / "tls", pair := authority.issue(), authority)
+        tls = {"ENABLED": "true", "DIRECTORY": str(directory / "tls"), "PEER_IDENTITY": IDENTITY}
+        options["settings"] = {f"SYBLINE_TLS__{key}": value for key, value in tls.items()}
+        options["trust"] = Trust(authority.pem, pair.certificate, pair.key)
+    with Cluster(directory / "cluster", members=1, amqp=True, **options) as cluster:
         await cluster.start_and_wait()
         url = f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{cluster.addresses[0]}"
         async with sybline.connect(url) as broker:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.certificates import Authority
 from tests.support.job_apps import JobApp, serving_jobs
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -39,7 +40,8 @@ async def test_green_worker_gets_each_lost_connection_back(tmp_path: Path, pool:
 @pytest.mark.parametrize("pool", ["prefork", "gevent", "eventlet"])
 async def test_blocked_loop_keeps_its_tasks(tmp_path: Path, monkeypatch, pool: str) -> None:
     monkeypatch.setenv("HEARTBEAT_S", "2")
-    async with serving_jobs(tmp_path, "celery_connections") as (app, broker, _):
+    monkeypatch.setenv("SYB_CA", (authority := Authority()).pem.decode())
+    async with serving_jobs(tmp_path, "celery_connections", authority=authority) as (app, broker, _):
         await start(app, pool)
         await app.run("held.delay('blocking')")
         await app.wait(lambda: app.notes("blocked"), "the loop is blocked")
@@ -54,9 +56,12 @@ async def test_blocked_loop_keeps_its_tasks(tmp_path: Path, monkeypatch, pool: s
 async def test_deleted_queue_is_no_late_reconnect(tmp_path: Path) -> None:
     async with serving_jobs(tmp_path, "celery_connections") as (app, broker, _):
         await start(app, "threads")
+        await app.run("held.delay('swallowing')")
+        await app.wait(lambda: app.notes("reading"), "something else than the loop reads the connection")
         await broker.delete_queue("jobs")
         await app.wait(lambda: app.log.count("Connected to") == 2, "the worker has reconnected")
-        (tmp_path / "long").touch()
+        for name in ("long", "swallowing"):
+            (tmp_path / name).touch()
         await app.stop_worker()
         assert "too late" not in app.log
 

@@ -106,6 +106,22 @@ async def test_warm_shutdown_waits_for_the_backend(tmp_path: Path, redis, pool: 
         )
 
 
+@pytest.mark.parametrize("pool", ["threads", "gevent", "solo", "prefork"])
+async def test_cold_shutdown_leaves_a_waiting_task_in_its_queue(tmp_path: Path, redis, pool: str) -> None:
+    async with serving_jobs(tmp_path, "celery_outages") as (app, broker, _):
+        await app.run('work.apply_async(["succeeding"], link_error=on_error.s())')
+        app.start_worker(*WORKER, "-P", pool, "-c", "1")
+        await app.wait(lambda: app.notes("ran"), "the task runs")
+        redis.stop()
+        (tmp_path / "released").touch()
+        await app.wait(lambda: "waits for its result backend" in app.log, "the task has ended")
+        app.signal_worker(signal.SIGQUIT)
+        await app.wait_for_exit()
+        info = await broker.queue_info("jobs")
+        assert (info.ready + info.leased, app.notes("errback")) == (1, [])
+        assert "in _announce_cancelled" not in app.log  # That would keep the other tasks from being cancelled.
+
+
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
 async def test_time_limit_counts_on_after_a_wait_for_the_backend(tmp_path: Path, redis, pool: str) -> None:
     async with serving_jobs(tmp_path, "celery_outages") as (app, *_):

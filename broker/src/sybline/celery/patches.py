@@ -208,14 +208,6 @@ CANCELLED: Final = Patch(
     "_announce_cancelled",
     "Our subclass overrides this private method, because it would wait for the result backend in the worker's loop.",
 )
-SOFT_TIME_LIMIT: Final = Patch(
-    "worker",
-    "billiard.pool:TimeoutHandler",
-    "on_soft_timeout",
-    "No callback can postpone a limit, which would end a task that only waits for its result backend.",
-    ("job",),
-)
-HARD_TIME_LIMIT: Final = Patch("worker", SOFT_TIME_LIMIT.owner, "on_hard_timeout", SOFT_TIME_LIMIT.reason, ("job",))
 RATE_LIMIT: Final = Patch(
     "worker",
     "celery.worker.consumer:Consumer",

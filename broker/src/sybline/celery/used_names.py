@@ -38,18 +38,23 @@ USED: Final = {
         "amqp.transport:SSLTransport": "_wrap_socket(sock,context,*)",
     },
     "worker": {
-        "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback)",
+        "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback) get_state(task_id)",
+        "celery.concurrency.base:BasePool": "apply_async(target,*) on_apply(*)",
+        "ssl:SSLSocket": "_sslobj",
         "kombu:Consumer": "_active_tags",
         "kombu.pidbox:Node": "handle_message(body,*) listen(channel,callback)",
-        "amqp:Channel": "basic_ack(delivery_tag,multiple,*) basic_reject(delivery_tag,requeue,*)",
-        "celery.concurrency.prefork:TaskPool": "_pool",
+        "amqp:Channel": "basic_ack(delivery_tag,multiple,*) basic_reject(delivery_tag,requeue,*) "
+        "dispatch_method(method_sig,payload,content)",
+        "celery.concurrency.prefork:TaskPool": "_pool Pool BlockingPool",
+        "billiard.pool:Pool": "TimeoutHandler",
+        "billiard.pool:TimeoutHandler": "on_soft_timeout(job) on_hard_timeout(job)",
         "celery.concurrency.asynpool:AsynPool": "_cache _active_writers _writer _scheduled_for _sentinel_poll",
         "celery.bootsteps:Blueprint": "start(parent)",
         "billiard.pool:ApplyResult": "_accepted _soft_timeout _time_accepted _timeout _timeout_callback _worker_pid",
         "celery.worker.pidbox:gPidbox": "loop(c)",
         "celery.events.dispatcher:EventDispatcher": "send(type,*)",
         "celery.worker.request:Request": "on_timeout(soft,timeout) on_failure(exc_info,*) reject(requeue) "
-        "send_event(type,*) _apply_result",
+        "send_event(type,*) cancel(pool,*) _apply_result",
         "celery.worker.consumer:Consumer": "__init__(on_task_request,*) _schedule_bucket_request(bucket) "
         "on_close() on_connection_error_after_connected(exc) Blueprint "
         "ensure_connected(conn) cancel_task_queue(queue) register_with_event_loop(hub) call_soon(p,*) "

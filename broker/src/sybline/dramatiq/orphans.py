@@ -2,9 +2,10 @@
 
 import logging
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from dramatiq import Message, MessageProxy
 from dramatiq.results import ResultFailure, ResultMissing, Results
@@ -12,9 +13,9 @@ from pika.exceptions import AMQPError
 
 from sybline.amqp_codec.extensions import ORPHANS_QUEUE, orphan_arguments
 from sybline.client.amqp_workers.leases import WorkerLeases
+from sybline.client.amqp_workers.orphan_claims import Call, HeldOrphans
 from sybline.jobs import orphans
 
-_STORE_S: Final = 20.0  # A claim expires after 30 s, and an orphan has only five of them.
 log = logging.getLogger(__name__)
 
 
@@ -27,9 +28,8 @@ class OrphanPoller:
 
     def __init__(self, consumer: Any, leases: WorkerLeases) -> None:
         self._channel, self._connection, self._broker = consumer.channel, consumer.connection, consumer.broker
-        self._leases = leases
         self._stores = [each for each in self._broker.middleware if isinstance(each, Results)]
-        self._calls = 0  # Those that wait for the backend. While it hangs, this worker claims no further orphan.
+        self._held = HeldOrphans(leases, _start_thread, self._call_in_loop)
 
     def start(self) -> None:
         if self._stores:
@@ -40,35 +40,27 @@ class OrphanPoller:
         if self._channel.is_open:  # The inner channel waits for no response.
             self._channel._impl.queue_declare(ORPHANS_QUEUE, passive=True, arguments=arguments)
 
+    def _call_in_loop(self, call: Call) -> None:
+        with suppress(AMQPError):  # The claim of a lost connection expires.
+            self._connection.add_callback_threadsafe(call)
+
     def _poll(self) -> None:
-        if not self._calls:
-            self._declare()
+        self._held.tick(self._declare)
         self._connection.call_later(orphans.POLL_S, self._poll)
 
     def _on_return(self, _channel: Any, method: Any, properties: Any, body: bytes) -> None:
-        if method.exchange != ORPHANS_QUEUE:
-            return
-
-        def end_claim(is_stored: bool) -> None:
+        def end_claim(*, is_stored: bool) -> None:
             self._declare(orphan_arguments(method.routing_key, method.reply_text, is_stored=is_stored))
 
-        def on_done(is_stored: bool) -> None:
-            self._calls -= 1
-            self._connection.remove_timeout(deadline)
-            end_claim(is_stored)
-
-        def store() -> None:
-            call = partial(_store_failure, self._broker, self._stores, body)
-            is_stored = self._leases.end_orphan(properties.headers, call)
-            with suppress(AMQPError):  # The claim of a lost connection expires.
-                self._connection.add_callback_threadsafe(partial(on_done, is_stored))
-
-        self._calls += 1
-        deadline = self._connection.call_later(_STORE_S, partial(end_claim, False))
-        threading.Thread(target=store, name="sybline orphan", daemon=True).start()
+        if method.exchange == ORPHANS_QUEUE:
+            self._held.take(properties.headers, partial(_store_failure, self._broker, self._stores, body), end_claim)
 
 
-def _store_failure(broker: Any, stores: list[Any], body: bytes) -> bool:
+def _start_thread(call: Call) -> None:
+    threading.Thread(target=call, name="sybline orphan", daemon=True).start()
+
+
+def _store_failure(broker: Any, stores: list[Any], body: bytes, keep_claim: Callable[[], bool]) -> bool:
     try:
         message = MessageProxy(Message.decode(body))
         broker.get_actor(message.actor_name)  # Another worker may know whether it stores results.
@@ -78,6 +70,8 @@ def _store_failure(broker: Any, stores: list[Any], body: bytes) -> bool:
             try:
                 each.backend.get_result(message)  # The worker may have died between its result and its ack.
             except ResultMissing, ResultFailure:
+                if not keep_claim():
+                    return False
                 each.after_nack(broker, message)
     except Exception:  # Each backend has errors of its own. The orphan is offered again.
         log.exception("The failure of a message whose worker has died could not be stored")

@@ -2,7 +2,9 @@
 
 import os
 import socket
+from contextlib import suppress
 
+from amqp import ConsumerCancelled
 from celery import Celery, signals
 from celery.worker.consumer import Control
 from job_notes import note, wait_for_file
@@ -29,6 +31,15 @@ def block_loop(request, **_):
         note("blocked")
         while not os.path.exists("unblocked"):
             sum(range(100_000))  # Unlike a sleep, this lets no greenlet run.
+
+
+@signals.task_received.connect
+def swallow_cancellation(request, sender, **_):
+    if request.args[0] == "swallowing" and not sender.restart_count:
+        note("reading")
+        with suppress(ConsumerCancelled):  # So does Celery's first read, which lasts only a moment.
+            while True:
+                sender.connection.drain_events()
 
 
 @app.task

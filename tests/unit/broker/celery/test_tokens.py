@@ -2,13 +2,10 @@
 
 import asyncio
 from pathlib import Path
-from unittest.mock import MagicMock, Mock
 
 import pytest
 
 import sybline
-from sybline.celery.application.connections import WatchedConnection
-from sybline.celery.application.workers.acks import AckQueue, Keepalive
 from tests.support.celery_apps import connected_app
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, Cluster
 from tests.support.issuer import Issuer
@@ -51,17 +48,3 @@ async def test_worker_keeps_its_task_and_a_sender_reconnects_when_their_first_to
             async with sybline.connect(*cluster.addresses, username=ADMIN, password=ADMIN_PASSWORD) as broker:
                 await wait_until(is_acked, what="all tasks are acked")
             assert worker.texts == ["later", "long"]
-
-
-def test_new_token_is_written_by_the_loop_that_reads_the_connection(monkeypatch) -> None:
-    """A write from the keepalive thread could corrupt the state of TLS."""
-    monkeypatch.setattr(WatchedConnection, "_inherited", base := Mock(), raising=False)
-    connection, keepalive = WatchedConnection(), Keepalive(acks := AckQueue(hub=MagicMock()))
-    connection.connected, connection.frame_writer, connection.heartbeat = True, Mock(), 0
-    keepalive.watch(connection)
-    keepalive.close()
-    connection.read_token = lambda: "new"
-    keepalive._tick(is_blocked=False)
-    assert not base.send_method.called
-    acks.flush_outside_loop()
-    base.send_method.assert_called_once_with((10, 70), "Ss", ("new", "renewal"))

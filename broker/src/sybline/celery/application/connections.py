@@ -3,7 +3,6 @@
 import fcntl
 import logging
 import math
-import operator
 import os
 import re
 import sys
@@ -221,11 +220,8 @@ class WatchedConnection(Extension):
             return None
         return self._inherited.dispatch_method(method_sig, payload, content)
 
-    def renew_token(self, submit: Callable[..., object] = operator.call) -> None:
-        """Send the token that a password function returns, if it is new. An expired one would end all leases.
-
-        Another thread than the reader's leaves the write to `submit`, because TLS allows no write during a read.
-        """
+    def renew_token(self) -> None:
+        """Send the token that a password function returns, if it is new. An expired one would end all leases."""
         if self.read_token is None or not self.connected or monotonic() < self._next_renewal_s:
             return
         self._next_renewal_s = monotonic() + _TOKEN_POLL_S
@@ -236,11 +232,8 @@ class WatchedConnection(Extension):
             return
         if token and token != self.secret:
             self.secret, self._next_renewal_s = token, monotonic() + _RENEWAL_PAUSE_S
-            submit(self._send_token, token)
-
-    def _send_token(self, token: str) -> None:
-        with suppress(AMQPError, OSError):  # The reader reports a lost connection, and the next login has this token.
-            self._inherited.send_method(_UPDATE_SECRET, "Ss", (token, "renewal"))
+            with suppress(AMQPError, OSError):  # The reader reports a lost connection. The next login has this token.
+                self._inherited.send_method(_UPDATE_SECRET, "Ss", (token, "renewal"))
 
     @property
     def is_inherited(self) -> bool:

@@ -140,7 +140,7 @@ class Keepalive:
             is_resumable = getattr(connection, "on_lost", None) is not None
             try:
                 if isinstance(connection, WatchedConnection):
-                    connection.renew_token(self._acks.submit)
+                    connection.renew_token()
                 if is_resumable:
                     connection.check_unread(_TICK_S, may_ping=is_blocked)
                 if is_blocked and connection.connected:

@@ -51,6 +51,11 @@ class BackgroundCalls:
         with self._changed:
             self._calls.append(_Call(call, message, has_started, monotonic()))
             self._changed.notify()
+        self.start()
+
+    def start(self) -> None:
+        """Start the thread, unless it is running. Under gevent, a signal handler cannot do that."""
+        with self._changed:
             if self._thread.ident is None:
                 self._thread.start()
 
@@ -78,6 +83,6 @@ class BackgroundCalls:
                     return
             try:
                 self._calls[0].run()
-            except Exception:  # As in a pool's callback, the error of a backend or a hook must not stop the worker.
+            except BaseException:  # A hook may raise anything, even SystemExit, and later calls would wait for ever.
                 log.exception("A call of the thread %r has failed", self._thread.name)
             self._calls.popleft()

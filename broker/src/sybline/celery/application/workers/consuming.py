@@ -5,6 +5,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from amqp import spec
+from amqp.exceptions import AMQPError
 from celery import bootsteps
 from celery.concurrency import solo
 from celery.exceptions import NotRegistered
@@ -25,7 +27,7 @@ from sybline.celery.application.workers.time_limits import extend_pool
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.envelope import remaining_delay_ms, unwrap_envelope
 from sybline.celery.messages import MALFORMED, unpack_properties
-from sybline.celery.mixins import with_mixin
+from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
 
@@ -42,18 +44,38 @@ class JobConnection(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is
     def start(self, consumer: Any) -> None:
         if consumer.uses_amqp:
             channels.check_broker(consumer.connection.default_channel)
+        consumer.endings.start()
         consumer.slots = Slots(consumer)
         consumer.start_resumable_channel()
         self._timer = consumer.timer.call_repeatedly(_ADJUST_S, consumer.adjust_prefetch)
         patches.CONSUME.apply(consumer.task_consumer, partial(_consume, consumer, consumer.task_consumer.consume))
-        if consumer.uses_amqp and consumer.hub is None:
-            _report_lost_connection(consumer)
+        if consumer.uses_amqp:
+            extend(consumer.task_consumer.channel, _TaskChannel).job_consumer = consumer
+            if consumer.hub is None:
+                _report_lost_connection(consumer)
 
     def stop(self, consumer: Any) -> None:
         consumer.job_queues.withheld.clear()
         consumer.unknown_tasks.stop()
         if self._timer is not None:
             getattr(self._timer, "entry", self._timer).cancel()  # A green pool returns the greenlet of the first call.
+
+
+class _TaskChannel(Extension):
+    """Tells the loop that its consumers have ended. Celery ignores the errors of some reads, such as its first."""
+
+    callbacks: dict[str, Any]
+    job_consumer: Any
+
+    def dispatch_method(self, method_sig: tuple[int, int], payload: bytes, content: Any) -> Any:
+        try:
+            return self._inherited.dispatch_method(method_sig, payload, content)
+        except AMQPError as error:
+            if method_sig == spec.Basic.Cancel:
+                self.job_consumer.loop_error = error
+            elif method_sig == spec.Channel.Close and self.callbacks:
+                self.job_consumer.loop_error = ConnectionError(f"the broker has closed the channel of tasks: {error}")
+            raise
 
 
 def _consume(consumer: Any, consume: Callable[..., None], *values: Any, **options: Any) -> None:
@@ -92,7 +114,7 @@ class JobConsumer(ResumingConsumer):
         self.unknown_tasks = UnknownTasks(self)
         self._queues_by_tag: dict[str, str] = {}
         self._opened: list[Any] = []  # py-amqp's connections that the loop reads, as they were opened.
-        self._loop_error: Exception | None = None
+        self.loop_error: Exception | None = None
         self.job_queues = JobQueues(self, options["app"])
         extend_pool(options["pool"])
         # The loop itself runs the task, or waits for a free greenlet.
@@ -102,7 +124,7 @@ class JobConsumer(ResumingConsumer):
 
     # --- connections and queues ---
     def connect(self) -> Any:
-        self._queues_by_tag, self._loop_error = {}, None
+        self._queues_by_tag, self.loop_error = {}, None
         if getattr(self.controller, "autoscaler", None) and not reduces_prefetch(self.app):
             # The command `autoscale` leaves the pool's size here.
             self.initial_prefetch_count = self.max_prefetch_count
@@ -112,14 +134,17 @@ class JobConsumer(ResumingConsumer):
 
     def raise_if_lost(self) -> None:
         """Have Celery restart its consumers if kombu has replaced a connection, which it does silently."""
-        if self._loop_error is not None:
-            raise self._loop_error
+        self._raise_loop_error()
         if not all(each.connected for each in self._opened):
             raise ConnectionError("the connection to the broker was lost")
 
+    def _raise_loop_error(self) -> None:
+        if self.loop_error is not None:
+            raise self.loop_error
+
     def fail_loop(self, error: Exception) -> None:
         """Pass the error of another greenlet to the loop. No further task starts if it can be resumed."""
-        self._loop_error = error
+        self.loop_error = error
         if self.can_resume and isinstance(error, self.connection_errors):
             self._opened[0].lose()
 
@@ -184,6 +209,7 @@ class JobConsumer(ResumingConsumer):
     # --- acks ---
     def register_with_event_loop(self, hub: Any) -> None:
         self.acks.register()
+        hub.on_tick.add(self._raise_loop_error)
         self._inherited.register_with_event_loop(hub)
 
     def call_soon(self, p: Any, *values: Any, **options: Any) -> Any:

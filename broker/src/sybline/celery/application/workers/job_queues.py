@@ -23,9 +23,7 @@ class JobQueues:
         self._consumer = consumer
         self._history_ms = app.sybline_options.history_ms
         self._limits = WorkerLimits(app.sybline_options.queue_limits)
-        self.withheld: dict[
-            str, Any
-        ] = {}  # The queues of this connection whose defaults or limits could not be applied.
+        self.withheld: dict[str, Any] = {}  # The queues of this connection that lack their defaults or limits.
 
     def prepare_new(self) -> None:
         """Prepare the queues that are not consumed yet, and set aside those that lack their defaults or limits."""

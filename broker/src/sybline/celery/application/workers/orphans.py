@@ -1,9 +1,8 @@
 """Has a worker store the failure of the tasks whose own worker died at their last attempt (ADR-0070)."""
 
 from collections.abc import Callable
-from functools import cache, partial
-from time import monotonic
-from typing import Any, Final
+from functools import partial
+from typing import Any
 
 from celery import bootsteps
 from kombu.common import ignore_errors
@@ -12,9 +11,8 @@ from sybline.celery.application.workers.consuming import JobConnection
 from sybline.celery.application.workers.given_up import end_orphan
 from sybline.celery.channels import watch_orphans
 from sybline.celery.envelope import unwrap_envelope
+from sybline.client.amqp_workers.orphan_claims import HeldOrphans
 from sybline.jobs import orphans
-
-_RELEASE_AFTER_S: Final = 15.0  # A claim lasts 30 s, and an orphan is forgotten once five have expired.
 
 
 class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not checked
@@ -29,33 +27,21 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
     def start(self, consumer: Any) -> None:
         self.stop(consumer)
         tasks = consumer.task_consumer
-        unread: dict[Callable[..., None], float] = {}  # The claims for which the backend has not responded yet.
+        held = HeldOrphans(
+            consumer.resumer.leases, consumer.endings.submit, partial(consumer.acks.submit, ignore_errors, consumer)
+        )
 
-        def on_orphan(message: Any, on_done: Callable[..., None]) -> None:
-            unread[on_done] = monotonic()
-            consumer.endings.submit(partial(end, message, on_done))
-
-        def end(message: Any, on_done: Callable[..., None]) -> None:
+        def on_orphan(message: Any, end_claim: Callable[..., None]) -> None:
             message.accept = tasks.accept
+            held.take(message.headers, partial(store, message), end_claim)
+
+        def store(message: Any, keep_claim: Callable[[], bool]) -> bool:
             unwrap_envelope(message)
-            keep_claim = cache(lambda: unread.pop(on_done, None) is not None)
-            store = partial(end_orphan, consumer.app, message, keep_claim)
-            is_stored = consumer.resumer.leases.end_orphan(message.headers, store)
-            if keep_claim():
-                send(partial(on_done, is_stored=is_stored))
+            return end_orphan(consumer.app, message, keep_claim)
 
-        def send(operation: Callable[[], None]) -> None:
-            consumer.acks.submit(ignore_errors, consumer, operation)
-
-        def tick() -> None:
-            for on_done, claimed_s in tuple(unread.items()):
-                if monotonic() - claimed_s > _RELEASE_AFTER_S and unread.pop(on_done, None) is not None:
-                    send(partial(on_done, is_stored=False))
-            if not consumer.endings.is_stalled:
-                send(poll)
-
-        poll = watch_orphans(tasks.channel, on_orphan)
-        self._timer = consumer.timer.call_repeatedly(orphans.POLL_S, tick)
+        self._timer = consumer.timer.call_repeatedly(
+            orphans.POLL_S, held.tick, (watch_orphans(tasks.channel, on_orphan),)
+        )
 
     def stop(self, consumer: Any) -> None:
         if self._timer is not None:

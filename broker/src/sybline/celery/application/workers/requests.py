@@ -67,6 +67,7 @@ class JobRequest(Extension):
     _is_ack_due = False
     _ack_error = ""  # Why the task has not succeeded, if Celery acks it now.
     _is_ending = False  # Its handlers run in the background.
+    _is_killed = False  # Its greenlet was cancelled, and then reports a success. An ack would lose the task.
     id: str
     task: Any
     message: Any
@@ -142,6 +143,10 @@ class JobRequest(Extension):
             handling = self._explaining_ack(f"{given_up.REVOKED_TEXT}{reason}")
         with handling:
             return self._inherited._announce_revoked(reason, terminated, signum, expired)
+
+    def cancel(self, pool: Any, *values: Any, **options: Any) -> Any:
+        self._is_killed = bool(pool.is_green and self.time_start)
+        return self._inherited.cancel(pool, *values, **options)
 
     def _announce_cancelled(self, *values: Any, **options: Any) -> Any:  # See `patches.CANCELLED`.
         return self._end(partial(self._inherited._announce_cancelled, *values, **options))
@@ -235,7 +240,8 @@ class JobRequest(Extension):
             self._ack_error = ""
 
     def acknowledge(self) -> None:
-        self._end(self._acknowledge_unless_held, stores_result=False)  # A killed greenlet reports a success.
+        if not self._is_killed:
+            self._end(self._acknowledge_unless_held, stores_result=False)  # A terminated greenlet reports a success.
 
     def _acknowledge_unless_held(self) -> None:
         if self._error_text:

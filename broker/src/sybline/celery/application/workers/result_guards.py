@@ -1,5 +1,6 @@
 """Has a worker's calls wait for a result backend that is down, so that no task's outcome depends on it (ADR-0072)."""
 
+import inspect
 import logging
 import sys
 import traceback
@@ -82,7 +83,7 @@ def _is_celerys_own_read(app: Any) -> bool:
     """An error would fail the chord that Celery polls, or the redelivered task that it checks before its start."""
     if (running := _running_request()) is not None:
         return is_received(running) and running.get("task") == "celery.chord_unlock"
-    callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(sys._getframe()))
+    callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(inspect.currentframe()))
     return bool(app.conf.worker_deduplicate_successful_tasks) and "trace_task" in callers
 
 

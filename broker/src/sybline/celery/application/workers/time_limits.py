@@ -10,18 +10,16 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from functools import cache, partial, partialmethod
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
-from billiard.pool import TimeoutHandler
 from billiard.process import current_process
 from billiard.util import get_temp_dir
 from celery.concurrency import prefork
 
-from sybline.celery import patches
-from sybline.celery.mixins import Extension, extend
+from sybline.celery.mixins import Extension, extend, with_mixin
 
 _PROPERTY: Final = "sybline_clocks"  # The folder of the files.
 _RECORD: Final = struct.Struct("3d")
@@ -70,7 +68,7 @@ def stopped_clock() -> Iterator[None]:
 def extend_pool(pool: Any) -> None:
     """Have a pool that has not started yet read the clocks."""
     if isinstance(pool, prefork.TaskPool):
-        _patch_billiard()
+        pool.Pool, pool.BlockingPool = with_mixin(pool.Pool, _ProcessPool), with_mixin(pool.BlockingPool, _ProcessPool)
     elif (module := sys.modules.get("celery.concurrency.gevent")) and isinstance(pool, module.TaskPool):
         extend(pool, _GeventPool)
 
@@ -94,16 +92,24 @@ def _path_of(folder: str, process: Any) -> Path:
     return Path(folder, f"sybline-clock-{getattr(process, 'index', '')}")  # A new process inherits the index.
 
 
-@cache
-def _patch_billiard() -> None:
-    for patch, is_soft in ((patches.SOFT_TIME_LIMIT, True), (patches.HARD_TIME_LIMIT, False)):
-        patch.apply(TimeoutHandler, partialmethod(_fire_if_due, getattr(TimeoutHandler, patch.attribute), is_soft))
+class _ProcessPool(Extension):
+    @property
+    def TimeoutHandler(self) -> Any:
+        return with_mixin(self._inherited.TimeoutHandler, _PostponingHandler)
 
 
-def _fire_if_due(handler: Any, fire: Callable[[Any, Any], None], is_soft: bool, job: Any) -> None:
+class _PostponingHandler(Extension):
+    def on_soft_timeout(self, job: Any) -> None:
+        _fire_if_due(self, self._inherited.on_soft_timeout, True, job)
+
+    def on_hard_timeout(self, job: Any) -> None:
+        _fire_if_due(self, self._inherited.on_hard_timeout, False, job)
+
+
+def _fire_if_due(handler: Any, fire: Callable[[Any], None], is_soft: bool, job: Any) -> None:
     request: Any = getattr(job._timeout_callback, "__self__", None)
     if (clock := _read_clock(handler, job, request)) is None:
-        fire(handler, job)
+        fire(job)
         return
     limit_s = (job._soft_timeout or handler.t_soft) if is_soft else (job._timeout or handler.t_hard)
     postponed = vars(job).setdefault("sybline_postponed", set())
@@ -114,7 +120,7 @@ def _fire_if_due(handler: Any, fire: Callable[[Any, Any], None], is_soft: bool, 
             _fire_if_due(handler, fire, is_soft, job)
 
     if (left_s := limit_s - clock.used_s()) <= 0:
-        fire(handler, job)
+        fire(job)
     elif is_soft not in postponed:  # A stopping pool reports a limit again each second.
         postponed.add(is_soft)
         request.job_consumer.timer.call_after(max(left_s, _POLL_S), check_again)
