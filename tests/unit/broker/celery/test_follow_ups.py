@@ -27,7 +27,8 @@ FOLLOW_UP = b"jobend".hex() + "0" * 20
 @pytest.fixture
 async def amqp(monkeypatch) -> AsyncIterator[Any]:
     # Celery's helper would change the logging and the default application of all later tests.
-    monkeypatch.setattr("celery.contrib.testing.worker.setup_app_for_worker", lambda app, *_: app.finalize())
+    monkeypatch.setattr("celery.app.log.Logging.setup", lambda *_, **__: None)
+    monkeypatch.setattr("celery._state.default_app", None)
     async with serving_amqp() as served:
         yield served
 
