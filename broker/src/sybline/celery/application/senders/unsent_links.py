@@ -42,6 +42,6 @@ def _send_again(task: Any, /, *args: Any, **kwargs: Any) -> None:
         options["queue"] = link["routing_key"]
     try:
         task.app.send_task(link["task"], args, kwargs, **options)
-    except Exception as error:
+    except Exception as error:  # Each cause has its own class, and the failed job must name the link.
         raise RuntimeError(f"the task {link['task']} could not be sent: {error}") from error
     raise Ignore  # The link itself stores its result, and continues its chain.
