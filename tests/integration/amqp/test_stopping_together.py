@@ -19,24 +19,24 @@ EXIT_S = 2  # A member that waits for nothing has exited by then.
 class Scene:
     """Three members, and one worker that resumes."""
 
-    def __init__(self, members: Cluster, stack: AsyncExitStack) -> None:
-        self.members, self._stack, self._connections = members, stack, 0
+    def __init__(self, members: Cluster, stack: AsyncExitStack, worker: str = "0" * 16) -> None:
+        self.members, self._stack, self._worker, self._connections = members, stack, worker, 0
 
     async def connect(self, member: int) -> Channel:
         client = AmqpClient(*await asyncio.open_connection("127.0.0.1", self.members[member].amqp_port))
         self._stack.push_async_callback(client.drop)
-        await client.log_in(properties={"sybline.resume": {"worker": "0" * 16, "connection": self._connections}})
+        await client.log_in(properties={"sybline.resume": {"worker": self._worker, "connection": self._connections}})
         channel = await client.channel()
         arguments = {"connections": list(range(self._connections))}
         self._connections += 1
         await channel.call("queue.declare", queue="amq.sybline.resume", passive=True, arguments=arguments)
         return channel
 
-    async def start_job(self, member: int) -> Channel:
+    async def start_job(self, member: int, queue: str = "jobs") -> Channel:
         channel = await self.connect(member)
-        await channel.call("queue.declare", queue="jobs", durable=True)
-        await channel.call("basic.consume", queue="jobs")
-        channel.publish("jobs", b"job")
+        await channel.call("queue.declare", queue=queue, durable=True)
+        await channel.call("basic.consume", queue=queue)
+        channel.publish(queue, b"job")
         await channel.receive()
         return channel
 
@@ -141,3 +141,18 @@ async def test_member_stays_for_no_longer_than_the_drain_time(stack, tmp_path) -
     await scene.stop_second_member()
     await scene.wait_for_exit(2)
     assert "amqp_drain_ends_majority" in scene.members[2].log_text()
+
+
+async def test_jobs_outlast_a_stop_of_all_members_that_their_workers_cannot_reach(stack, tmp_path) -> None:
+    first = await start_scene(stack, tmp_path)
+    members, scenes = first.members, {1: first, 2: Scene(first.members, stack, "1" * 16)}
+    for member, scene in scenes.items():
+        await scene.start_job(member, f"jobs-{member}")
+    for member in (1, 2, 3):
+        members[member].signal(signal.SIGTERM)
+    for member in (1, 2, 3):
+        await first.wait_for_exit(member)
+    await members.start_and_wait()
+    for scene in scenes.values():
+        channel = await scene.connect(3)
+        assert (await channel.call("basic.get", queue="amq.sybline.resume")).body == b"job"

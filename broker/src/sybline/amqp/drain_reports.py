@@ -18,6 +18,7 @@ _DEADLINE_S: Final = 1.0  # Of each request to the leader.
 _STOPS_KEY: Final = msgpack.encode(("drain", "stops"))
 _TURNS_KEY: Final = msgpack.encode(("drain", "turns"))
 _EXITS_KEY: Final = msgpack.encode(("drain", "exits"))  # Unlike a stop, an exit pauses no worker.
+_DESERTED_KEY: Final = msgpack.encode(("drain", "deserted"))
 _AWAITED_KEY: Final = msgpack.encode(("drain", "awaited"))
 
 
@@ -73,8 +74,16 @@ class DrainReports:
 
     async def list_exits(self, *, since_ms: int) -> set[int]:
         """Return the members that have announced their exit since this log time."""
-        exits = await self._activity.query_values([_EXITS_KEY], lambda: _DEADLINE_S)
-        return {member for member, at_ms in map(_exits.decode, chain(*exits)) if at_ms >= since_ms}
+        return await self._list_members(_EXITS_KEY, since_ms)
+
+    async def exchange_deserted(self, member: int, now_ms: int, *, since_ms: int) -> set[int]:
+        """Announce that a stopping member awaits no worker, and return those that have done so since a log time."""
+        await self._activity.report_values({_DESERTED_KEY: msgpack.encode((member, now_ms))}, _DEADLINE_S)
+        return await self._list_members(_DESERTED_KEY, since_ms)
+
+    async def _list_members(self, key: bytes, since_ms: int) -> set[int]:
+        reports = await self._activity.query_values([key], lambda: _DEADLINE_S)
+        return {member for member, at_ms in map(_exits.decode, chain(*reports)) if at_ms >= since_ms}
 
     async def exchange(
         self, workers: Mapping[WorkerId, PausedWorker], awaited: AwaitedQueues

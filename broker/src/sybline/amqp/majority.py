@@ -49,7 +49,10 @@ class MajorityHold:
             await asyncio.sleep(_ROUND_S)
 
     async def list_reasons(self) -> list[ReasonToStay]:
-        """Ask whether the jobs that ran at the first call need this member. `announce_exit` must run."""
+        """Ask whether the jobs that ran at the first call need this member.
+
+        `announce_exit` must run, and this member must have stopped waiting for its own workers.
+        """
         self._began_ms = min(self._began_ms, self._log.now_ms())
         if not (self._has_jobs() and self._is_in_majority()):
             return []
@@ -57,6 +60,8 @@ class MajorityHold:
         try:
             self._exiting = await self._reports.list_exits(since_ms=self._log.now_ms() - _CURRENT_MS)
             view = await self._log.ask_leader_membership(deadline_s=_DEADLINE_S)
+            if await self._are_jobs_stranded({each.info.id for each in view.members if each.connected}):
+                return []
         except SyblineError:  # An election must not end the wait.
             return [ReasonToStay.UNKNOWN_MAJORITY]
         fit = {each.info.id for each in list_fit_voters(view, self._context.api_context.election_s) if each.connected}
@@ -71,6 +76,18 @@ class MajorityHold:
         if self._was_needed:
             advice = "running jobs repeat if their workers exit before the majority is back; raise amqp.drain_s"
             log.warning("amqp_drain_ends_majority", advice=advice)
+
+    async def _are_jobs_stranded(self, running: set[int]) -> bool:
+        """Return whether all members stop, and no worker with a job is connected or awaited, as without a Service.
+
+        Nobody can ack then. Leases expire while members run, but they outlast a downtime.
+        """
+        member, now_ms = self._log.status().member, self._log.now_ms()
+        if running - self._exiting - {member}:
+            return False
+        deserted = await self._reports.exchange_deserted(member, now_ms, since_ms=now_ms - _CURRENT_MS)
+        attended = running - deserted - {member}
+        return not any(each in attended for each, _ in self._context.machine().resumable_lease_starts())
 
     def _has_jobs(self) -> bool:
         """Later jobs count only at stopping members. Elsewhere, a busy queue would always have some."""
