@@ -32,6 +32,7 @@ RENAMED: dict[str, str] = {
     r"\.group_exceptions\(": ".group_overrides(",
     r"(broker\.create_queue\(.*)\bsize=": r"\1max_messages=",
     r"(broker\.create_queue\(.*)\bretry_limit=": r"\1max_attempts=",
+    r'(return \{"issuer": self\.url, "audience": AUDIENCE, "ca_file": .*)\}': r'\1, "scope_permissions": "true"}',
     r'serving_beats\((\*request\.param|"amqp")\)': "serving_beats()",  # Today's helper has no transport to choose.
 }
 
@@ -98,6 +99,9 @@ TESTS: dict[str, str] = {
     "unit/broker/client/test_vhosts.py::test_calls_to_a_virtual_host_fail_with_an_upgrade_hint": BELOW_FLOOR,
     "unit/broker/client/test_vhosts.py::test_virtual_host_is_verified_once": (
         "It counts the calls of WhoAmI, which the check of the members' release replaces."
+    ),
+    "unit/broker/test_dramatiq.py::test_job_whose_retry_a_full_queue_rejects": (
+        "It expects a retry to become a dead letter in its full queue, whose limit a retry may now exceed."
     ),
     "unit/broker/test_dramatiq.py::test_paused_worker_gives_up_its_waiting_jobs": PREFETCH,
     "unit/broker/test_dramatiq.py::test_second_worker_of_a_process": PREFETCH,
