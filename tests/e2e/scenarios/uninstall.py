@@ -57,7 +57,8 @@ RESOURCES: Final = {  # Each asks for the deletion of its object, so that a mist
     ("SyblinePolicy", "audit"): {"pattern": "^audit$", "definition": {"max-length": 1_000}},
     ("SyblineUser", "app"): {"celery": ["celery"], "publish": ["*"]},
 }
-DISCOVERY_S: Final = 35.0  # Kubernetes' garbage collector learns of a new CRD within 30 s.
+# Within this time, Kubernetes' garbage collector learns of a new CRD, and a new operator takes the Lease and watches.
+DISCOVERY_S: Final = 35.0
 TASKS: Final = """
 import uuid
 
@@ -89,7 +90,7 @@ class Run:
         text = MANIFEST.read_text().replace(f"image: sybline-operator:{VERSION}", f"image: {operator_image}")
         self._manifest.write_text(text.replace(f'"sybline:{VERSION}"', f'"{life.image}"'))
         (directory / "tasks.py").write_text(PRELUDE + TASKS)
-        self._crd_uids, self._installed_s, self._audited = "", 0.0, 0
+        self._installed_s, self._audited = 0.0, 0
 
     # --- installing ---
     def install_by_helm(self) -> None:
@@ -106,9 +107,7 @@ class Run:
     def _await_crds(self) -> None:
         listing = ("get", ",".join(CRDS), "-o", "json")
         wait_for("the CRDs are served", lambda: bool(self.kube.kubectl(*listing)), deadline_s=SETTLED_S)
-        uids = run(["kubectl", "get", "crd", *CRDS, "-o", "jsonpath={.items[*].metadata.uid}"])
-        if uids != self._crd_uids:
-            self._crd_uids, self._installed_s = uids, time.monotonic()
+        self._installed_s = time.monotonic()
 
     def cluster_spec(self) -> Json:
         tenants = [{"namespace": self.team.kube.namespace, "prefix": ""}]
