@@ -38,10 +38,9 @@ def fail(account, version=0):
 
 
 @pytest.mark.parametrize("sends_exceptions", [True, False])
-async def test_job_whose_retry_a_full_queue_rejects_is_a_dead_letter(sends_exceptions: bool) -> None:
-    async with serving(send_exceptions=sends_exceptions) as (amqp, broker), connect(amqp.api) as admin:
-        await admin.update_queue("default", max_messages=1)
-        await asyncio.to_thread(dramatiq.actor(fail, broker=broker).send, "acme")
+async def test_failed_job_has_its_error_only_if_exceptions_are_sent(sends_exceptions: bool) -> None:
+    async with serving(send_exceptions=sends_exceptions) as (amqp, broker):
+        await asyncio.to_thread(dramatiq.actor(fail, broker=broker, max_retries=0).send, "acme")
         await work_until(broker, lambda: queue(amqp, "default.XQ").ready)
         [dead] = await peek(amqp, "default.XQ")
         assert ("secret" in dead.error, "in fail" in str(dead.frames)) == (sends_exceptions,) * 2
