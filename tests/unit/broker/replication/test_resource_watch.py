@@ -87,7 +87,7 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
 async def test_healthy_member_reports_no_alarm_and_logs_nothing(bench: Bench) -> None:
     assert await bench.events() == []
     assert bench.told == [set()]
-    assert bench.watch.use == ResourceUse(500, 100, 500, 1_000, frozenset())
+    assert bench.watch.use == ResourceUse(500, 100, 500, 1_000, frozenset(), memory_spare_bytes=0)
     assert bench.machine.trims == 0
 
 
