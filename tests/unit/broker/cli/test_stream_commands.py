@@ -81,7 +81,7 @@ async def test_shortened_retention_deletes_messages_only_after_a_grace_period_or
     api: Api, typed: Typed, ending: str
 ) -> None:
     await typed("queues update s --retention 1d")
-    assert "deletes 3 messages within 10 min" in (await typed("queues update s --retention 15s"))[1]
+    assert "deletes 3 messages within 10 min" in (await typed("queues update s --retention 15s --yes"))[1]
     api.log.advance(599)
     await api.server.services.streams.end_retention_grace_periods(is_disk_low=False)
     assert scrape(api)['sybline_stream_pending_deletion_messages{queue="s"}'] == 3
@@ -217,7 +217,7 @@ async def test_lowered_retention_counts_the_excess_within_one_segment(
 ) -> None:
     await broker.create_queue("t", queue_type="stream")
     await broker.publish_many("t", [bytes(1000)] * 100)
-    assert "stream t deletes 90 messages" in (await typed("queues update t --retention-bytes 10000"))[1]
+    assert "stream t deletes 90 messages" in (await typed("queues update t --retention-bytes 10000 --yes"))[1]
     assert scrape(api)['sybline_stream_pending_deletion_messages{queue="t"}'] == 90
 
 
@@ -226,7 +226,7 @@ async def test_messages_that_outlive_the_retention_during_its_grace_period_are_c
 ) -> None:
     await broker.create_queue("t", queue_type="stream")
     await broker.publish_many("t", [b"x"] * 7)
-    assert "stream t deletes 7 messages" in (await typed("queues update t --retention 5min"))[1]
+    assert "stream t deletes 7 messages" in (await typed("queues update t --retention 5min --yes"))[1]
     assert scrape(api)['sybline_stream_pending_deletion_messages{queue="t"}'] == 7
     assert "stream t deletes 7 messages" in (await typed("queues update t --retention 6min --dry-run"))[1]
     assert "no message is deleted" in (await typed("queues update t --retention 1h --dry-run"))[1]

@@ -58,7 +58,8 @@ def test_crd_schemas_accept_what_those_of_the_last_release_did() -> None:
     assert len(definitions) >= 8
     for released in definitions:
         [version] = released["versions"]
-        assert list(losses(version["schema"]["openAPIV3Schema"], SCHEMAS[released["names"]["kind"]])) == []
+        found = set(losses(version["schema"]["openAPIV3Schema"], SCHEMAS[released["names"]["kind"]]))
+        assert found <= {".spec.oidc.scopePermissions: default"}, "only that unsafe default has changed"
 
 
 def test_crd_fields_inside_list_items_have_no_defaults() -> None:
