@@ -76,12 +76,13 @@ class QueueRowTotals:
     So there must be no query between a queue's `mark_dirty` and its change.
     """
 
-    __slots__ = ("_counted", "_queues", "_totals", "changed")
+    __slots__ = ("_counted", "_queues", "_totals", "_watched", "changed")
 
     def __init__(self, queues: Mapping[QueueKey, Queue]) -> None:
         self._queues = queues
         self.changed: dict[QueueKey, None] = {}  # One of `State.watchers`.
         self._counted: dict[TableShare, dict[Queue, int]] = {table: {} for table in OF_QUEUES}
+        self._watched: set[Queue] = set()
         self._totals = Counter[tuple[TableShare, int | None]]()  # By virtual host, and under None for all.
 
     def _record(self, queue: Queue, table: TableShare, rows: int) -> None:
@@ -93,14 +94,21 @@ class QueueRowTotals:
             counted[queue] = rows
 
     def _count_changed(self) -> None:
-        while self.changed:
-            if (queue := self._queues.get(self.changed.popitem()[0])) is not None:
+        for key in self.changed:
+            if (queue := self._queues.get(key)) is None:
+                continue
+            # This runs after every entry, and most queues have never had any of these tables.
+            if queue.unique is not None or queue.group_limits is not None or queue.deleted or queue.orphans:
+                self._watched.add(queue)
+            if queue in self._watched:
                 for table, count in OF_QUEUES.items():
                     self._record(queue, table, count(queue))
+        self.changed.clear()
 
     def forget(self, queue: Queue) -> None:
         """Subtract a deleted queue."""
         self.changed.pop(queue.key, None)
+        self._watched.discard(queue)
         for table in OF_QUEUES:
             self._record(queue, table, 0)
 
