@@ -36,7 +36,8 @@ def tables_ignore_the_memory_of_the_leader(log):
 def job_defaults_leave_in_place_what_deletes_jobs(log):
     log.classic_queue("q", {"x-max-length": 1})
     log.classic_queue("q.XQ", {"x-message-ttl": 7 * 86_400_000})
-    log.classic_queue("q.DQ", {"x-max-length": 0})  # Deriving its options again would restart its idle time.
+    log.classic_queue("q.DQ", {"x-max-length": 0, "x-expires": 60_000})
+    log.now_ms += 1_000  # Deriving that queue's options again would restart its idle time.
     log.do(c.SetJobDefaults(log.root, "q", True))
     assert log.publish("q", 2) == log.ids("q-dlq") + log.ids("q")
     assert (log.stats("q-dlq").size, log.stats("q.XQ").options.message_ttl_ms) == (100_000, 7 * 86_400_000)
