@@ -63,22 +63,22 @@ def encode_reports(rejected: Iterable[RejectedMessages], skipped: Iterable[Skipp
     """
     held = b""
     for fields in (map(_encode_skip, skipped), map(_encode_rejection, rejected)):
-        for piece in _join_fields(fields):
-            if len(held) + len(piece) > _REPORT_BYTES_MAX:
+        for chunk in _join_fields(fields):
+            if len(held) + len(chunk) > _REPORT_BYTES_MAX:
                 yield held
                 held = b""
-            held += piece
+            held += chunk
     yield held
 
 
 def _join_fields(fields: Iterable[bytes]) -> Iterator[bytes]:
-    piece = bytearray()
+    chunk = bytearray()
     for field in fields:
-        if len(piece) + len(field) > _REPORT_BYTES_MAX:
-            yield bytes(piece)
-            piece.clear()
-        piece += field
-    yield bytes(piece)
+        if len(chunk) + len(field) > _REPORT_BYTES_MAX:
+            yield bytes(chunk)
+            chunk.clear()
+        chunk += field
+    yield bytes(chunk)
 
 
 def _encode_skip(skip: SkippedMessages) -> bytes:
