@@ -81,6 +81,11 @@ async def _exit_if_stuck(is_over: asyncio.Event) -> None:
     os._exit(STUCK)
 
 
+def _is_api_error(error: Exception) -> bool:
+    """A 401 closes the session of all watches. aiohttp has no error class for a response that this cuts off."""
+    return isinstance(error, _API_ERRORS) or (type(error) is RuntimeError and error.args == ("Connection closed.",))
+
+
 def _restart_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> Callable[..., AsyncIterator[Any]]:
     """Wrap kopf's list and watch of one kind, so that both begin anew after any error from the API server.
 
@@ -93,7 +98,9 @@ def _restart_after_errors(watch_objects: Callable[..., AsyncIterator[Any]]) -> C
             async with aclosing(watch_objects(**asked)) as news:  # type: ignore[type-var]  # it is a generator
                 async for event in news:
                     yield event
-        except _API_ERRORS as error:  # kopf calls this function again when it has ended.
+        except Exception as error:  # kopf calls this function again when it has ended.
+            if not _is_api_error(error):
+                raise
             log.warning("watch_begins_anew", resource=str(asked["resource"]), reason=repr(error))
             await asyncio.sleep(limits.WATCH_RESTART_S)
 
@@ -107,7 +114,9 @@ def _retry_after_errors(scan: Callable[..., Awaitable[Any]]) -> Callable[..., An
         while True:
             try:
                 return await scan(**asked)
-            except _API_ERRORS as error:
+            except Exception as error:
+                if not _is_api_error(error):
+                    raise
                 log.warning("discovery_begins_anew", reason=repr(error))
                 await asyncio.sleep(limits.WATCH_RESTART_S)
 

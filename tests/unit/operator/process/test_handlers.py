@@ -11,6 +11,7 @@ from itertools import repeat
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
+import aiohttp
 import pytest
 from kubernetes import client
 from kubernetes.config import kube_config
@@ -201,6 +202,30 @@ def test_rejected_requests_are_repeated(stub: WatchedStub, tmp_path: Path, path:
     environment = {**os.environ, "KUBECONFIG": str(tmp_path / "kubeconfig")}
     done = subprocess.run([sys.executable, "-c", UNTIL_A_RECONCILE], env=environment, timeout=HANG_S, check=False)
     assert (done.returncode, errors) == (42, [])
+
+
+async def test_response_that_a_new_login_cuts_off_restarts_the_watch_and_the_discovery(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "WATCH_RESTART_S", 0)
+    cut_off = iter([True, True, False])
+
+    async def send_only_headers(reader, writer):
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n")
+        await reader.read()
+        writer.close()
+
+    async def scan(**_):
+        async with aiohttp.ClientSession() as session:
+            response = await session.get(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        async with response:
+            return await response.read() if next(cut_off) else "kinds"
+
+    async def watch(**_):
+        yield await scan()
+
+    async with await asyncio.start_server(send_only_headers, "127.0.0.1") as server, asyncio.timeout(HANG_S):
+        assert [each async for each in handlers._restart_after_errors(watch)(resource="pods")] == []
+        assert await handlers._retry_after_errors(scan)() == "kinds"
 
 
 WATCHES = """
