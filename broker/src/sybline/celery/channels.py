@@ -45,7 +45,7 @@ class ConfirmGuard(Extension):
             return self._inherited.basic_publish_confirm(*values, **options)
         except MessageNacked, ChannelError:  # These are the broker's response.
             raise
-        except BaseException:
+        except BaseException:  # After any interrupt, the late confirm would reach the next publish.
             if connection is not None:
                 connection.collect()
             raise

@@ -64,7 +64,7 @@ class JobEnd:
                 raise
             link = Message("", error.message, (self.message.asdict(), kwargs.get("result")), {}, {})
             self._broker.enqueue(wrap_link(self.message, link, None))
-        except Exception as error:
+        except Exception as error:  # A send may have failed with any error.
             if error is not self._send_error:  # That has failed the job, and is no error of a backend.
                 raise
 
@@ -73,7 +73,7 @@ class JobEnd:
         """Fail the job if a block cannot send this message, even if its hook catches the error."""
         try:
             yield
-        except BaseException as error:
+        except BaseException as error:  # A time limit or a shutdown also leaves the message unsent.
             log.exception("The job %s could not send %s, so it fails", self.message.message_id, message.actor_name)
             self._send_error = error
             self._fail(error)

@@ -247,7 +247,7 @@ class WatchedConnection(Extension):
             self._drain(timeout, send)
         except TimeoutError, AMQPError:
             raise
-        except BaseException:
+        except BaseException:  # A time limit, a signal or a killed greenlet can interrupt a send.
             if send is not None:  # The response of an interrupted send, or a part of it, would reach the next one.
                 self.collect()
             raise

@@ -60,7 +60,7 @@ def outlast_outage[T](call: Callable[[], T], job: object, may_retry: Callable[[E
     while True:
         try:
             return call()
-        except Exception as error:
+        except Exception as error:  # Each backend has errors of its own.
             if not may_retry(error):
                 raise
             wait.pause(error)

@@ -35,11 +35,11 @@ class ResultSending(Extension):
 
     def _call_task_errbacks(self, *values: Any, **options: Any) -> Any:
         with Send(continues_job=True):  # A worker's main process calls these two, where no task is running.
-            return super()._call_task_errbacks(*values, **options)  # type: ignore[misc]
+            return super()._call_task_errbacks(*values, **options)  # type: ignore[misc]  # `extend` adds the base
 
     def on_chord_part_return(self, *values: Any, **options: Any) -> Any:
         with Send(continues_job=True):
-            return super().on_chord_part_return(*values, **options)  # type: ignore[misc]
+            return super().on_chord_part_return(*values, **options)  # type: ignore[misc]  # `extend` adds the base
 
 
 def choose_pool(app: Any, pool: Any) -> Any:
