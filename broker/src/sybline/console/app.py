@@ -5,7 +5,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import grpc
@@ -38,6 +38,7 @@ from sybline.console.history import Histories, History, ShownQueue, sum_series
 from sybline.console.job_queues import add_job_fields, fetch_job_queue, fetch_retries, summarise_jobs
 from sybline.console.managed import ManagedObjects
 from sybline.console.members import fetch_members_overview
+from sybline.console.responses import RecentResponses
 from sybline.console.sign_on_routes import REFRESH_SUFFIX, SignOnRoutes, report_provider_error
 from sybline.console.single_sign_on import SignOnOptions, SingleSignOn
 from sybline.console.troubles import describe_vhost_limits, severity_sort_key
@@ -47,8 +48,9 @@ from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import read_message
 from sybline.rest.operations import Operation, build_routes
+from sybline.service.call import IDEMPOTENCY_KEY
 from sybline.service.errors import CallError, TrustedText
-from sybline.service.validation import invalid
+from sybline.service.validation import check_idempotency_key, invalid
 from sybline.util.protobuf_compat import message_to_json
 from sybline.util.rate_limited_warnings import RateLimitedWarnings
 from sybline.v1 import accounts_pb2, mq_pb2
@@ -110,6 +112,7 @@ class Console:
         self._gateway = gateway
         self._clock = clock
         self._histories = Histories()
+        self._responses = RecentResponses()
         self._scan_turn = asyncio.Lock()
         self._is_secure = is_secure
         self._name = name
@@ -325,9 +328,17 @@ class Console:
         managed = ManagedObjects(
             lambda rpc, asked, is_wide: (session.for_cluster() if is_wide else session).call(rpc, asked)
         )
-        warnings = await managed.warnings_for(call_request)
-        response = message_to_json(await session.call(name, call_request, within_s=CALL_S))
-        return JSONResponse({**response, "managed_warnings": warnings} if warnings else response)
+        key = request.headers.get(IDEMPOTENCY_KEY, "")
+
+        async def call() -> dict[str, Any]:
+            warnings = await managed.warnings_for(call_request)
+            response = message_to_json(await session.call(name, call_request, within_s=CALL_S, key=key))
+            return {**response, "managed_warnings": warnings} if warnings else response
+
+        if not key:
+            return JSONResponse(await call())
+        check_idempotency_key(key)
+        return JSONResponse(await self._responses.run_once((session, name, key), call))
 
 
 def _summarise_vhost(listing: VhostQueues, rows: Sequence[ShownQueue]) -> dict[str, object]:

@@ -28,7 +28,15 @@ class Gateway:
         self._connection = Connection(access.for_administration(), timeout_s=_RETRY_S, call_s=CALL_S, is_in_order=True)
 
     async def call(
-        self, token: str, method: str, request: Any, *, vhost: str = "", at: str = "", within_s: float = CALL_S
+        self,
+        token: str,
+        method: str,
+        request: Any,
+        *,
+        vhost: str = "",
+        at: str = "",
+        within_s: float = CALL_S,
+        key: str = "",
     ) -> Any:
         """Call a method in a virtual host, on the member at the address `at`, or on any available member.
 
@@ -36,7 +44,7 @@ class Gateway:
             AioRpcError: The call failed, or no member responded.
         """
         # The key deduplicates a retry, in case a member stored the message and died before it responded.
-        more = [(IDEMPOTENCY_KEY, secrets.token_hex())]
+        more = [(IDEMPOTENCY_KEY, key or secrets.token_hex())]
         if token:  # A call without one is rejected at once, also without a leader.
             more.append(("authorization", f"Bearer {token}"))
         ends_s = asyncio.get_running_loop().time() + within_s
@@ -78,6 +86,8 @@ class UserSession:
         """Return this session without a virtual host, so that cluster-wide calls work even if that vhost is deleted."""
         return replace(self, vhost="")
 
-    async def call(self, method: str, request: Any, *, at: str = "", within_s: float = POLL_TIMEOUT_S) -> Any:
+    async def call(
+        self, method: str, request: Any, *, at: str = "", within_s: float = POLL_TIMEOUT_S, key: str = ""
+    ) -> Any:
         """Call a method as this user. See `Gateway.call`."""
-        return await self.gateway.call(self.token, method, request, vhost=self.vhost, at=at, within_s=within_s)
+        return await self.gateway.call(self.token, method, request, vhost=self.vhost, at=at, within_s=within_s, key=key)

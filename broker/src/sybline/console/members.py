@@ -124,7 +124,7 @@ def _member_to_json(
         "ready": ready,
         "state": "Leader" if view.leads else "Follower" if ready else "Not ready" if state else "Unreachable",
         "why_not": status.not_ready_because,
-        "lag": view.lag_entries,
+        "lag": view.lag_entries if ready or state else None,
         "may_stop": verdict.allowed,
         "why": _TRANSFER_FIRST if verdict.reason == admin.STOP_REASON_LEADS else verdict.text,
         "disk_free": state.disk_free_bytes if state else None,

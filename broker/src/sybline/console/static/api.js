@@ -2,6 +2,8 @@
 import { BASE, link, namedObject, namedVhost } from "./address.js";
 
 const TIMEOUT_MS = 8000; // Timeout of a page's poll.
+const CALL_TIMEOUT_MS = 30_000; // The console itself responds sooner, even without a member.
+const READS = /\/(Check|Count|Explain|Find|Get|List|Peek|Trace|WhoAmI)/;
 
 const NOBODY = { username: "", denied: [], cluster: "", problem: "", vhost: "", vhosts: [] };
 const ME = `me ${BASE}`; // Consoles under different paths of one host share their storage.
@@ -9,14 +11,16 @@ const LISTED_AT_ONCE = 4; // Virtual hosts. A browser opens only six connections
 const CHECKS_MAX = 100; // In one call.
 let user = NOBODY;
 let verdicts = new Map();
+let supervisor = null;
 
 /**
  * As fetch, for a route such as "login". The header tells the console its URL, which a proxy may have rewritten. The
  * virtual host is in the query: if a proxy dropped a header with it, the call would act in the default one.
  */
-export async function send(route, { query, ...options } = {}) {
+export async function send(route, { query, headers, ...options } = {}) {
   try {
-    return await fetch(link(`${BASE}api/${route}`, query), { ...options, headers: { "Sybline-Console": BASE } });
+    const all = { ...headers, "Sybline-Console": BASE };
+    return await fetch(link(`${BASE}api/${route}`, query), { ...options, headers: all });
   } catch {
     throw new Error("The console is not responding: it was stopped, or is unreachable.");
   }
@@ -75,12 +79,15 @@ async function read(route, options) {
 /** Fetch the data of a page, such as "members". */
 export const fetchData = (what, query) => read(what, { query, signal: AbortSignal.timeout(TIMEOUT_MS) });
 
+/** Let a dialog send the changes from now on, as `supervisor(attempt(headers), method)`. */
+export const superviseChanges = (given) => (supervisor = given);
+
 /** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue", by default in the current virtual host. */
-export async function call(method, request = {}, vhost) {
-  const data = await read(`call/${method}`, { method: "POST", body: JSON.stringify(request), query: { vhost } });
-  // The open dialog shows that a controller manages the object, and will undo the change.
-  for (const detail of data.managed_warnings ?? []) dispatchEvent(new CustomEvent("managed", { detail }));
-  return data;
+export function call(method, request = {}, vhost = namedVhost()) {
+  const options = { method: "POST", body: JSON.stringify(request), query: { vhost } };
+  const attempt = (headers) =>
+    read(`call/${method}`, { ...options, headers, signal: AbortSignal.timeout(CALL_TIMEOUT_MS) });
+  return supervisor && !READS.test(method) && !request.dry_run ? supervisor(attempt, method) : attempt();
 }
 
 /** Return a text as the value of a `bytes` field. */

@@ -2,7 +2,8 @@
 import { pathOf, pathOfExchange } from "./address.js";
 import { call, can, loadVerdicts } from "./api.js";
 import { ask, command, fieldFlags } from "./dialog.js";
-import { button, count, h, put, setText, table } from "./dom.js";
+import { button, count, h, setText, table } from "./dom.js";
+import { update } from "./live.js";
 
 const COLUMNS = { Exchange: "", "Routing key": "", Arguments: "", Destination: "", "": "" };
 const KEY_FIELDS = {
@@ -88,6 +89,7 @@ const toUnbind = (binding) => [
 const drawRow = (binding) =>
   h(
     "tr",
+    { "data-key": JSON.stringify(binding) },
     h("td.text", h("a", { href: pathOfExchange(binding.exchange) }, binding.exchange)),
     h("td.text", binding.routing_key || "–"),
     h("td.text", binding.arguments ? h("code", binding.arguments) : "–"),
@@ -115,7 +117,6 @@ export function bindingTable(filter, shownMax, none = "") {
     table(COLUMNS, rows),
     rest,
   );
-  let drawn;
   return {
     section,
     // An error must not hide the rest of the page.
@@ -126,9 +127,7 @@ export function bindingTable(filter, shownMax, none = "") {
       return page;
     },
     draw(page) {
-      if (drawn === JSON.stringify(page)) return; // A click or the focus would be lost.
-      drawn = JSON.stringify(page);
-      put(rows, page.bindings.map(drawRow));
+      update(rows, page.bindings.map(drawRow));
       setText(rest, page.error ?? (page.next_page_token ? more : page.bindings.length ? "" : none));
       section.hidden = !page.bindings.length && !rest.textContent;
     },

@@ -1,6 +1,7 @@
 // The connections page: all AMQP connections with their channels, whether they publish, consume or idle.
 import { vhostOf } from "./api.js";
-import { button, count, h, put, setText, table } from "./dom.js";
+import { count, h, setText, table } from "./dom.js";
+import { update } from "./live.js";
 import { describeUnacked, endButton, watchSessions } from "./session_list.js";
 
 const COLUMNS = { User: "", Client: "wide", Address: "", Member: "wide", Channels: "", Unacked: "", "": "" };
@@ -29,9 +30,10 @@ const drawChannel = (channel) =>
     h("td.n", count(channel.unacked)),
   );
 
-const drawChannels = ({ address, channels, channel_count: total }) =>
+const drawChannels = ({ id, connection: { address, channels, channel_count: total } }) =>
   h(
     "tr.channels",
+    { "data-key": `channels of ${id}` },
     h(
       "td",
       { colspan: Object.keys(COLUMNS).length },
@@ -45,20 +47,19 @@ const drawChannels = ({ address, channels, channel_count: total }) =>
   );
 
 /** Return the row of a connection, and that of its channels. `opened` has the sessions that show theirs. */
-function drawRows(session, opened) {
+function drawRows(session, opened, redraw) {
   const [user, client, address, member, vhost] = cellsOf(session),
     total = session.connection.channel_count; // It is absent until the member has reported it.
-  let channels = total && opened.has(session.id) ? drawChannels(session.connection) : null;
-  const toggle = button(`${count(total)} ${total === 1 ? "channel" : "channels"}`, () => {
-    channels?.remove();
-    channels = channels ? null : drawChannels(session.connection);
-    if (channels) row.after(channels);
-    opened[channels ? "add" : "delete"](session.id);
-    toggle.setAttribute("aria-expanded", String(channels !== null));
-  });
-  toggle.setAttribute("aria-expanded", String(channels !== null));
+  const isOpen = total > 0 && opened.has(session.id);
+  function onclick() {
+    opened[isOpen ? "delete" : "add"](session.id);
+    redraw();
+  }
+  const settings = { type: "button", "data-key": "channels", "aria-expanded": String(isOpen), onclick },
+    toggle = h("button", settings, `${count(total)} ${total === 1 ? "channel" : "channels"}`);
   const row = h(
     "tr",
+    { "data-key": session.id },
     h("td", user, h("small.in", vhost)),
     h("td.wide", client),
     h("td", address),
@@ -67,7 +68,7 @@ function drawRows(session, opened) {
     h("td", describeUnacked(session.held)),
     h("td.do", endButton(session)),
   );
-  return [row, channels];
+  return [row, isOpen && drawChannels(session)];
 }
 
 export function connectionsPage(main) {
@@ -84,9 +85,9 @@ export function connectionsPage(main) {
   function draw() {
     const wanted = filter.value.toLowerCase();
     const found = connections.filter((each) => cellsOf(each).some((cell) => cell.toLowerCase().includes(wanted)));
-    put(
+    update(
       rows,
-      found.slice(0, SHOWN_MAX).map((each) => drawRows(each, opened)),
+      found.slice(0, SHOWN_MAX).map((each) => drawRows(each, opened, draw)),
     );
     const part = `Showing ${count(SHOWN_MAX)} of ${count(found.length)}. Use the filter to find others.`;
     const none = connections.length ? "No connection matches." : "There are no AMQP connections.";
@@ -97,5 +98,5 @@ export function connectionsPage(main) {
     connections = sessions.filter((session) => session.connection);
     draw();
   }
-  return watchSessions(take, rows, { with_channels: true });
+  return watchSessions(take, { with_channels: true });
 }

@@ -1,8 +1,8 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
 import { namedVhost, pathOf } from "./address.js";
 import { fetchListing, hasJobs, loadVerdicts, mayTry, noteJobs, vhostOf } from "./api.js";
-import { age, button, count, h, put, setText } from "./dom.js";
-import { watch } from "./live.js";
+import { age, button, count, h, setText } from "./dom.js";
+import { steadily, update, watch } from "./live.js";
 import { countRedrivable, explain, redriveDialog } from "./redrive.js";
 import { Counts, pathOfSearch, scan, term } from "./scan.js";
 import { inWords, speakOfJobs, t } from "./words.js";
@@ -43,7 +43,7 @@ export function deadLettersPage(main) {
     none = h("p.none");
   const details = new Map(); // By `keyOf`: {counts, problem, ready, dueMs}, where `ready` is as of that count.
   let queues = [],
-    shown = [], // [queue, the function that redraws its details]
+    shown = [],
     most = STEP,
     sort = 2,
     isDescending = true,
@@ -79,25 +79,17 @@ export function deadLettersPage(main) {
   function drawRow(queue) {
     const { name, origin, vhost } = queue,
       total = countRedrivable(queue),
+      known = details.get(keyOf(queue)) ?? {},
       redrive = button(t`Redrive`, () => redriveDialog({ queue: name, origin, total, vhost }));
-    const from = h("td.wide"),
-      why = h("td.reasons");
-    function drawDetails() {
-      const known = details.get(keyOf(queue)) ?? {};
-      setText(from, describeSources(queue, known.counts));
-      put(why, describeReasons(queue, known));
-      redrive.hidden = !mayTry("RedriveQueue", queue);
-    }
-    drawDetails();
-    shown.push([queue, drawDetails]);
     return h(
       "tr",
+      { "data-key": keyOf(queue) },
       h("td.name", h("a", { href: keyOf(queue), title: name }, queue.failed_of ?? name), h("small.in", vhostOf(queue))),
-      from,
+      h("td.wide", describeSources(queue, known.counts)),
       h("td.n", count(total)),
-      why,
+      h("td.reasons", describeReasons(queue, known)),
       h("td.n.wide", age(queue.oldest_s)),
-      h("td.do", redrive),
+      h("td.do", total > 0 && mayTry("RedriveQueue", queue) && redrive),
     );
   }
 
@@ -110,16 +102,16 @@ export function deadLettersPage(main) {
     const compare = (one, other) => (value(one) > value(other)) - (value(one) < value(other));
     matching.sort((one, other) => (isDescending ? -1 : 1) * compare(one, other));
     heads.forEach((head, at) => (head.ariaSort = at !== sort ? null : isDescending ? "descending" : "ascending"));
-    shown = [];
-    rows.replaceChildren(...matching.slice(0, most).map(drawRow));
+    shown = matching.slice(0, most);
+    update(rows, shown.map(drawRow));
     more.hidden = matching.length <= most;
     setText(none, matching.length ? "" : queues.length ? "No queue matches." : t`There are no dead letters.`);
     countShown();
   }
 
-  const redraw = () => shown.forEach(([, drawDetails]) => drawDetails());
+  const redraw = () => rows.isConnected && steadily(() => update(rows, shown.map(drawRow)));
 
-  function isStale([queue]) {
+  function isStale(queue) {
     const known = details.get(keyOf(queue));
     return mayTry("PeekQueue", queue) && (!known || (known.ready !== queue.ready && known.dueMs <= Date.now()));
   }
@@ -128,10 +120,10 @@ export function deadLettersPage(main) {
   async function countShown() {
     if (isCounting) return;
     isCounting = true;
-    const here = shown.flatMap(([{ name, vhost }]) => (vhost === namedVhost() ? name : []));
+    const here = shown.flatMap(({ name, vhost }) => (vhost === namedVhost() ? name : []));
     await loadVerdicts(["PeekQueue", "RedriveQueue"].flatMap((action) => here.map((name) => [action, name])));
     redraw();
-    for (let next; rows.isConnected && (next = shown.find(isStale)); ) await countReasons(next[0]);
+    for (let next; rows.isConnected && (next = shown.find(isStale)); ) await countReasons(next);
     isCounting = false;
   }
 
@@ -140,30 +132,23 @@ export function deadLettersPage(main) {
       began = Date.now(),
       counts = new Counts(),
       known = { ready, counts: details.get(keyOf(queue))?.counts };
-    const redrawOwn = () => shown.find(([each]) => keyOf(each) === keyOf(queue))?.[1]();
     details.set(keyOf(queue), known);
     function take(response) {
       counts.add(response);
       if (counts.progress.complete || !known.counts) known.counts = counts;
-      redrawOwn();
+      redraw();
       return rows.isConnected;
     }
     const request = { name, by: ["reason", "source"], filter: { states: ["ready", "blocked"] } };
     await scan("CountMessages", request, take, vhost).catch((error) => {
       Object.assign(known, { problem: error.message, ready: null }); // It is tried again.
-      redrawOwn();
+      redraw();
     });
     known.dueMs = Date.now() + Math.max((Date.now() - began) * REST_FACTOR, known.problem ? RETRY_MS : 0);
   }
 
-  async function list() {
-    const found = await fetchListing("dead-letters");
-    countShown(); // A count may have become due although nothing is redrawn.
-    return found;
-  }
-
   return watch(
-    list,
+    () => fetchListing("dead-letters"),
     (found) => {
       ({ queues } = found);
       noteJobs(found.has_jobs);
@@ -172,6 +157,5 @@ export function deadLettersPage(main) {
       heads.forEach((head, at) => setText(head.firstChild, inWords(COLUMNS[at][0])));
       arrange();
     },
-    { still: rows },
   );
 }

@@ -1,6 +1,16 @@
 // The dialog for every change: its effect, its input fields, and the equivalent command.
 import { namedVhost } from "./address.js";
+import { superviseChanges } from "./api.js";
 import { button, h, setText, visible } from "./dom.js";
+
+const RESEND_MS = 240_000; // Members remember an idempotency key for five minutes.
+const UNKNOWN = "It is not known whether the change was made.";
+
+/** The field for the name of a new object. */
+export const NEW_NAME = { name: "name", label: "Name", required: true, isName: true };
+
+/** Close the dialog, if one is open. */
+export const closeDialog = () => document.querySelector("dialog")?.close();
 
 /** Quote an argument for a shell where it needs that. */
 function quote(text) {
@@ -52,16 +62,50 @@ export function compare(before, text) {
   };
 }
 
+function drawInput(field) {
+  // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
+  const autocomplete = field.type === "password" ? "new-password" : "off";
+  const settings = { name: field.name, required: field.required, autocomplete, spellcheck: "false" };
+  if (field.type === "textarea") return h("textarea", { ...settings, rows: 5 }, field.value);
+  if (field.type === "list") return h("textarea", { ...settings, rows: 3 }, (field.value ?? []).join("\n"));
+  if (field.options)
+    return h(
+      "select",
+      settings,
+      field.options.map(([value, label]) => h("option", { value, selected: value === field.value }, label)),
+    );
+  if (field.type === "checkbox") return h("input", { ...settings, type: "checkbox", checked: field.value });
+  return h("input", { ...settings, type: field.type ?? "text", min: field.min, value: field.value ?? "" });
+}
+
+/** Send a change. While its response is lost, send it again under the same key whenever `wantsAgain(error)` says so. */
+async function sendOnce(attempt, method, wantsAgain) {
+  const headers = { "Syb-Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") },
+    endsMs = Date.now() + RESEND_MS;
+  for (;;) {
+    try {
+      return await attempt(headers);
+    } catch (error) {
+      if (error.status >= 400 && (error.status < 499 || error.status === 501)) throw error;
+      // If the console itself lacks the response, a second purge could delete further messages.
+      const isSafe = !(error.reason !== undefined && method === "Queues/PurgeMatching");
+      if (!(isSafe && (await wantsAgain(error)) && Date.now() < endsMs))
+        throw Object.assign(new Error(`${UNKNOWN} Close this dialog, and check.`), { cause: error });
+    }
+  }
+}
+
 /**
- * Open a dialog.
- * fields: [{name, label, type, value, hint, required, options}]. Options are [[value, label]]; the type "list" is
- * parsed by `listed`.
+ * Open a dialog, unless one is open. It is over once the broker has made a change, so `run` should need only one call.
+ * fields: [{name, label, type, value, hint, required, options, isName}]. Options are [[value, label]]; the type "list"
+ * is parsed by `listed`. A name must not begin or end with a space.
  * more: Further fields, which are folded away at first.
  * typed: A name that the user must type to confirm.
  * shown(values): Returns the equivalent command, or "" if there is none.
  * preview(values): Returns `{note, loss}`. If there is a loss, the user must submit the same values once more.
- * run(values, say): Performs the action and returns the result's text. Then `done` is called, and live.js refreshes the
- * page. say(progress) returns whether the dialog is still open, so that work in steps can stop when it is closed.
+ * run(values, say): Performs the action, and returns what the broker did as text. A lost response does not reach it:
+ * `call` returns once the user has asked again. Then `done` is called, and live.js refreshes the page.
+ * say(progress) returns whether the dialog is still open, so that work in steps can stop when it is closed.
  */
 export function ask({
   title,
@@ -76,27 +120,16 @@ export function ask({
   run,
   done = () => {},
 }) {
+  if (document.querySelector("dialog[open]")) return;
   const problem = h("p.warn", { role: "alert" }),
     result = h("p", { role: "status" }),
     effect = h("p.effect"),
     line = h("code");
-  let previewed;
-  const inputs = [...fields, ...more].map((field) => {
-    // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
-    const autocomplete = field.type === "password" ? "new-password" : "off";
-    const settings = { name: field.name, required: field.required, autocomplete, spellcheck: "false" };
-    if (field.type === "textarea") return h("textarea", { ...settings, rows: 5 }, field.value);
-    if (field.type === "list") return h("textarea", { ...settings, rows: 3 }, (field.value ?? []).join("\n"));
-    if (field.options)
-      return h(
-        "select",
-        settings,
-        field.options.map(([value, label]) => h("option", { value, selected: value === field.value }, label)),
-      );
-    if (field.type === "checkbox") return h("input", { ...settings, type: "checkbox", checked: field.value });
-    return h("input", { ...settings, type: field.type ?? "text", min: field.min, value: field.value ?? "" });
-  });
-  const labels = [...fields, ...more].map((field, i) =>
+  let previewed, answer, hasChanged;
+  const all = [...fields, ...more],
+    inputs = all.map(drawInput),
+    warnings = new Set();
+  const labels = all.map((field, i) =>
     h(
       field.type === "checkbox" ? "label.check" : "label",
       h("span", field.label),
@@ -106,7 +139,7 @@ export function ask({
   );
   const proof = h("input", { autocomplete: "off", spellcheck: "false", "aria-label": `Type ${typed}` });
   const go = h(danger ? "button.danger" : "button.primary", action),
-    close = button("Cancel", () => dialog.close());
+    close = button("Cancel");
 
   const values = () =>
     Object.fromEntries(inputs.map((input) => [input.name, input.type === "checkbox" ? input.checked : input.value]));
@@ -114,52 +147,91 @@ export function ask({
     go.disabled = typed !== "" && visible(proof.value) !== visible(typed);
     if (shown) setText(line, shown(values()));
   }
+  const showProblem = (...texts) => setText(problem, [...texts, ...warnings].join(" "));
+  function say(progress) {
+    setText(result, progress);
+    return dialog.open;
+  }
+
+  function wantsAgain(error) {
+    showProblem(error.message.replace(/\.?$/, "."), UNKNOWN, `Press ${action} again: it will not be made twice.`);
+    go.disabled = false;
+    go.focus();
+    return dialog.open && new Promise((resolve) => (answer = resolve));
+  }
+
+  async function sendChange(attempt, method) {
+    const response = await sendOnce(attempt, method, wantsAgain).catch((error) => {
+      hasChanged ||= Boolean(error.cause);
+      throw error;
+    });
+    hasChanged = true;
+    // A controller manages the object, and will undo the change.
+    for (const each of response.managed_warnings ?? []) warnings.add(`Warning: ${each}.`);
+    showProblem();
+    return response;
+  }
+
+  async function perform(given) {
+    const padded = all.find(({ name, isName }) => isName && given[name] !== given[name].trim());
+    if (padded) throw new Error(`${padded.label} must not begin or end with a space.`);
+    if (preview && previewed !== JSON.stringify(given)) {
+      const { note = "", loss } = await preview(given);
+      previewed = JSON.stringify(given);
+      setText(effect, note);
+      if (loss) throw new Error(`${loss} Press ${action} again to confirm.`);
+    }
+    if (!dialog.open) return;
+    superviseChanges(sendChange);
+    say(await run(given, say));
+  }
+
+  function finish() {
+    go.remove();
+    setText(close, "Close");
+    close.focus();
+    dispatchEvent(new Event("changed"));
+  }
+
   async function submit(event) {
     event.preventDefault();
     go.disabled = true;
-    setText(problem, "");
-    const warnings = new Set(),
-      warn = ({ detail }) => setText(problem, [...warnings.add(`Warning: ${detail}.`)].join(" "));
-    addEventListener("managed", warn);
+    showProblem();
+    if (locked.disabled) return answer?.(true);
+    const focused = document.activeElement;
+    locked.disabled = true;
     try {
-      if (preview && previewed !== JSON.stringify(values())) {
-        const given = values(),
-          { note = "", loss } = await preview(given);
-        previewed = JSON.stringify(given);
-        setText(effect, note);
-        if (loss) throw new Error(`${loss} Press ${action} again to confirm.`);
-      }
-      setText(
-        result,
-        await run(values(), (progress) => {
-          setText(result, progress);
-          return dialog.open;
-        }),
-      );
-      setText(close, "Close");
-      go.hidden = true;
-      close.focus();
+      await perform(values());
       done();
-      dispatchEvent(new Event("changed"));
+      finish();
     } catch (error) {
-      setText(result, "");
-      setText(problem, error.message);
-      go.disabled = false;
-    } finally {
-      removeEventListener("managed", warn);
+      say("");
+      showProblem(error.message);
+      if (hasChanged) return finish();
+      go.disabled = locked.disabled = false;
+      focused.focus();
     }
   }
+
+  function onclose() {
+    answer?.(false);
+    dialog.remove();
+  }
+  const locked = h(
+    "fieldset",
+    labels.slice(0, fields.length),
+    more.length > 0 && h("details", h("summary", "More options"), h("div", labels.slice(fields.length))),
+    typed !== "" && h("label", h("span", "Type the name ", h("code", typed), " to confirm"), proof),
+  );
   const dialog = h(
     "dialog.card",
-    { onclose: () => dialog.remove(), "aria-labelledby": "dialog-title" },
+    { onclose, "aria-labelledby": "dialog-title" },
     h(
       "form",
       { onsubmit: submit, oninput: changed },
       h("h2", { id: "dialog-title" }, title),
       text && h("p", text),
-      labels.slice(0, fields.length),
-      more.length > 0 && h("details", h("summary", "More options"), h("div", labels.slice(fields.length))),
-      typed && h("label", h("span", "Type the name ", h("code", typed), " to confirm"), proof),
+      locked,
       shown && h("p.command", h("span", "Equivalent command"), line),
       preview && effect,
       problem,
@@ -167,6 +239,9 @@ export function ask({
       h("div.actions", close, go),
     ),
   );
+  // The second half of a double click must not confirm, or close, what the first half has brought up.
+  go.onclick = ({ detail }) => detail < 2;
+  close.onclick = ({ detail }) => detail < 2 && dialog.close();
   document.body.append(dialog);
   changed();
   dialog.showModal();

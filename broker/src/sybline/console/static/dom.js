@@ -23,7 +23,8 @@ function make(create, what, parts) {
   if (classes.length) element.classList.add(...classes);
   for (const [name, value] of Object.entries(hasAttributes ? parts[0] : {})) {
     if (value === undefined || value === false) continue;
-    if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
+    if (name === "onclick") element.onclick = value; // Unlike a listener, `update` can pass it on.
+    else if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
     else if (name === "title") element.title = visible(value);
     else element.setAttribute(name, value === true ? "" : value);
   }
@@ -35,7 +36,7 @@ export function put(element, ...children) {
   element.replaceChildren(
     ...children
       .flat(2)
-      .filter((child) => child !== undefined && child !== null && child !== false)
+      .filter((child) => child !== undefined && child !== null && child !== false && child !== "")
       .map((child) => (typeof child === "string" ? shownIn(element, child) : child)),
   );
   return element;
@@ -100,6 +101,9 @@ export function duration(ms) {
   if (ms < 60_000) return `${(ms / 1000).toFixed(1)} s`;
   return ms < 7_200_000 ? `${(ms / 60_000).toFixed(1)} min` : `${(ms / 3_600_000).toFixed(1)} h`;
 }
+
+/** Return the local time of day of a Unix time in milliseconds. */
+export const clock = (ms) => new Date(ms).toLocaleTimeString();
 
 /** Return a Unix time in milliseconds as local time, and how far from now it is; "" for 0. */
 export function moment(ms) {

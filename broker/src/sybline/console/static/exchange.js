@@ -6,7 +6,7 @@ import { polledChart } from "./chart.js";
 import { ask, command, listed } from "./dialog.js";
 import { button, count, h, icon, pairs, put } from "./dom.js";
 import { describeKind } from "./exchanges.js";
-import { watch } from "./live.js";
+import { sayIfMissing, update, watch } from "./live.js";
 import { traceForm } from "./trace.js";
 
 const BINDINGS_SHOWN = 1000; // One page of the members' list.
@@ -74,8 +74,9 @@ export function exchangePage(main, name) {
     settings = h("dl.card.pairs", { "aria-label": "Settings" }),
     rates = polledChart("Published per second", "routed", "unroutable"),
     bindings = bindingTable({ exchange: name }, BINDINGS_SHOWN, "There are no bindings.");
+  const place = main.appendChild(h("div"));
   let exchange;
-  main.append(
+  place.append(
     h("a.up", { href: link("exchanges") }, icon("back"), "Exchanges"),
     h("header.head", h("h1", { title: name }, name), actions),
     settings,
@@ -98,9 +99,10 @@ export function exchangePage(main, name) {
       const isFirst = !exchange;
       ({ exchange } = response);
       if (isFirst) drawActions();
-      put(settings, pairs(describe(exchange)));
+      update(settings, pairs(describe(exchange)));
       if (exchange.rates) rates.add([exchange.rates.routed, exchange.rates.unroutable]);
       bindings.draw(bound);
     },
+    { failed: sayIfMissing(place, `Exchange ${name}`) },
   );
 }

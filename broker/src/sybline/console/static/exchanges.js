@@ -2,9 +2,9 @@
 import { pathOfExchange } from "./address.js";
 import { call, canAny, listInVhosts, vhostOf } from "./api.js";
 import { kindOf } from "./bindings.js";
-import { ask, command } from "./dialog.js";
-import { button, count, h, put, rate, setText, table } from "./dom.js";
-import { watch } from "./live.js";
+import { ask, command, NEW_NAME } from "./dialog.js";
+import { button, count, h, rate, setText, table } from "./dom.js";
+import { update, watch } from "./live.js";
 import { traceForm } from "./trace.js";
 import { defaultVhostNote } from "./vhosts.js";
 
@@ -21,7 +21,7 @@ function create() {
   ask({
     title: "New exchange",
     fields: [
-      { name: "name", label: "Name", required: true },
+      NEW_NAME,
       { name: "kind", label: "Kind", options: KINDS.map((kind) => [kind, kind]) },
       { name: "alternate", label: "Alternate exchange", hint: "gets the messages that match no binding" },
     ],
@@ -46,8 +46,8 @@ function create() {
       ),
     async run(given) {
       const kind = `EXCHANGE_KIND_${given.kind.toUpperCase()}`;
-      await call("Exchanges/CreateExchange", { ...given, kind });
-      return `${given.name} was created.`;
+      const { unchanged } = await call("Exchanges/CreateExchange", { ...given, kind });
+      return unchanged ? `${given.name} exists already. Nothing was changed.` : `${given.name} was created.`;
     },
   });
 }
@@ -55,6 +55,7 @@ function create() {
 const drawRow = (exchange) =>
   h(
     "tr",
+    { "data-key": pathOfExchange(exchange.name, exchange.vhost) },
     h(
       "td.name",
       h("a", { href: pathOfExchange(exchange.name, exchange.vhost), title: exchange.name }, exchange.name),
@@ -95,13 +96,12 @@ export function exchangesPage(main) {
   return watch(
     () => listExchanges(filter.value),
     ({ exchanges, matching: total }) => {
-      put(rows, exchanges.map(drawRow));
+      update(rows, exchanges.map(drawRow));
       const part = `Showing ${count(SHOWN_MAX)} of ${count(total)}. Use the filter to find others.`;
       const none = filter.value
         ? "No exchange matches."
         : "There are no named exchanges. Queues have their own routing keys.";
       setText(rest, total > SHOWN_MAX ? part : total ? "" : none);
     },
-    { still: rows },
   );
 }

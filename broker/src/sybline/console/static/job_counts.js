@@ -1,9 +1,9 @@
 // The jobs of queues by state. Counters give the numbers at once, and short scans then tell the retries apart.
 import { pathOf } from "./address.js";
 import { fetchData, mayTry, vhostOf } from "./api.js";
-import { count, h, isUsed, put, setText, short, table } from "./dom.js";
+import { count, h, setText, short, table } from "./dom.js";
 import { drawWaits } from "./job_waits.js";
-import { watch, weighTime } from "./live.js";
+import { steadily, update, watch, weighTime } from "./live.js";
 import { pathOfSearch, pathOfWideSearch, term } from "./scan.js";
 
 const STATES = { waiting: "Waiting", scheduled: "Scheduled", running: "Running", retrying: "Retrying", failed: "Failed" };
@@ -34,7 +34,7 @@ export function examiner(shown, redraw, { namesTenants = true } = {}) {
     const ask = (what) => fetchData(what, { name: queue.name, vhost: queue.vhost }).catch(() => null); // It stays inexact.
     const waits = namesTenants && queue.jobs.waiting ? (await ask("job-queue"))?.waits : null;
     known.set(keyOf(queue), { waits, ...(mayTry("PeekQueue", queue) && (await ask("retries"))) });
-    redraw();
+    if (!isStopped) steadily(redraw);
   }
 
   async function round() {
@@ -106,12 +106,12 @@ function drawRows(queue) {
   });
   const name = h("a", { href: keyOf(queue), title: queue.name }, queue.name);
   return [
-    h("tr", h("td.name", name, h("small.in", vhostOf(queue))), cells),
-    queue.waits.length > 0 && h("tr.why", h("td", { colspan: 6 }, h("ul.waits", drawWaits(queue, queue.waits)))),
+    h("tr", { "data-key": keyOf(queue) }, h("td.name", name, h("small.in", vhostOf(queue))), cells),
+    h("tr.why", { "data-key": `why ${keyOf(queue)}` }, h("td", { colspan: 6 }, h("ul.waits", drawWaits(queue, queue.waits)))),
   ];
 }
 
-/** Return the `elements` of the sums and the table of job queues, `draw(sums, shown, isAsked)` and `stop`. */
+/** Return the `elements` of the sums and the table of job queues, `draw(sums, shown)` and `stop`. */
 export function jobQueueTable(footer) {
   const tiles = stateTiles(),
     rows = h("tbody"),
@@ -123,17 +123,15 @@ export function jobQueueTable(footer) {
     footer,
   );
   let sums,
-    queues = [],
-    mustDraw;
+    queues = [];
   const { refine, begin, stop } = examiner(() => queues, redraw);
 
   function redraw() {
     tiles.draw(refineSums(sums, queues, refine));
-    if (mustDraw || !isUsed(rows)) put(rows, queues.map(refine).map(drawRows)); // A click must not hit another row.
+    update(rows, queues.map(refine).map(drawRows));
   }
 
-  function draw(given, shown, isAsked) {
-    mustDraw = isAsked || section.hidden;
+  function draw(given, shown) {
     [sums, queues, section.hidden] = [given, shown, false];
     redraw();
     begin();

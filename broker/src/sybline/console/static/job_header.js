@@ -1,14 +1,15 @@
 // The top of a job queue's page: its jobs by state, and why they wait.
 import { fetchData } from "./api.js";
-import { h, put, setText } from "./dom.js";
+import { h } from "./dom.js";
 import { examiner, pathOfState, stateTiles } from "./job_counts.js";
 import { drawWaits } from "./job_waits.js";
+import { steadily, update } from "./live.js";
 
 /** Return the `elements`, `load()`, which updates them, `failedIn()` and `stop`. */
 export function jobHeader(name, { withWaits }) {
   const tiles = stateTiles(),
     waits = h("ul.card.waits", { "aria-label": "Why jobs wait" });
-  let queue, drawn;
+  let queue;
   const drawCounts = () => tiles.draw(retries.refine(queue), (state) => pathOfState(queue, state)),
     retries = examiner(() => [queue], drawCounts, { namesTenants: false });
 
@@ -17,12 +18,7 @@ export function jobHeader(name, { withWaits }) {
     if (!waits.isConnected) return;
     drawCounts();
     retries.begin();
-    if (!withWaits) return;
-    // The sentences have changing numbers, and new buttons would drop the focus.
-    const reasons = JSON.stringify(queue.waits.map(({ text }) => text.replace(/has [\d,]+ jobs?, and/, "")));
-    if (reasons !== drawn) put(waits, drawWaits(queue, queue.waits));
-    drawn = reasons;
-    queue.waits.forEach(({ text }, at) => setText(waits.children[at].firstChild, text));
+    if (withWaits) steadily(() => update(waits, drawWaits(queue, queue.waits)));
   }
   return { elements: [tiles.section, waits], load, failedIn: () => queue.failed_in, stop: retries.stop };
 }

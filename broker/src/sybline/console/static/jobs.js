@@ -1,8 +1,8 @@
 // The jobs page: the last hour of each job name, worst first, with links to its messages.
 import { call, fetchListing, listInVhosts, mayTry, noteJobs, vhostOf } from "./api.js";
-import { count, duration, h, put, s, setText, table } from "./dom.js";
+import { count, duration, h, s, setText, table } from "./dom.js";
 import { examiner, refineSums, stateTiles } from "./job_counts.js";
-import { watch, weighTime } from "./live.js";
+import { update, watch, weighTime } from "./live.js";
 import { callWhenFree, pathOfSearch, pathOfWideSearch, term, timeTerm } from "./scan.js";
 
 const SHOWN_MAX = 200;
@@ -85,7 +85,7 @@ const withBreaks = (name) =>
 const drawTimes = (cell, times) =>
   h(cell, times ? [duration(Number(times.p95_ms)), h("small", `p50 ${duration(Number(times.p50_ms))}`)] : "–");
 
-function drawRow(each) {
+function drawRow(each, describeCount) {
   const { job, queue, vhost, failing, slower } = each,
     search = (state, key = "state") => `${job ? `${term("job", job)} ` : ""}${key}:${state}`,
     place = [queue, vhostOf(each)].filter(Boolean).join(" in ");
@@ -95,12 +95,13 @@ function drawRow(each) {
     mayPeek ? h("a.warn", { href: pathOfSearch(queue, search(state), vhost) }, text) : h("span.warn", text);
   const links = [
     ...Object.entries(COUNTED).map(([state, label]) =>
-      h("a", { href: pathOfSearch(queue, search(state, "job-state"), vhost) }, label, h("i", { "data-counts": state })),
+      h("a", { href: pathOfSearch(queue, search(state, "job-state"), vhost) }, label, h("i", describeCount(each, state))),
     ),
     h("a", { href: pathOfWideSearch(failed, vhost) }, "Failed"), // Any queue may hold its dead letters.
   ];
   return h(
     "tr",
+    { "data-key": JSON.stringify([vhost, queue, job, each.others]) },
     h(
       "td.text",
       h("b", job ? withBreaks(job) : each.others ? "(others)" : "(no name)"),
@@ -193,12 +194,7 @@ export function jobsPage(main) {
   const drawSums = () => tiles.draw(refineSums(sums, sums.busiest, retries.refine)),
     retries = examiner(() => sums.busiest, drawSums, { namesTenants: false });
 
-  function drawCounts() {
-    shown.forEach((each, at) => {
-      for (const cell of rows.rows[at].querySelectorAll("[data-counts]"))
-        setText(cell, describeCount(each, cell.dataset.counts));
-    });
-  }
+  const drawRows = () => update(rows, shown.map((each) => drawRow(each, describeCount)));
 
   async function countJobs() {
     const beganMs = performance.now();
@@ -231,23 +227,21 @@ export function jobsPage(main) {
 
   function takeCounts({ describe }) {
     describeCount = describe;
-    drawCounts();
+    drawRows();
   }
   const stopListing = watch(
     listJobs,
     ({ jobs, gaps, young: notes, names, isOn }) => {
       shown = jobs.slice(0, SHOWN_MAX);
-      put(rows, shown.map(drawRow));
-      drawCounts();
+      drawRows();
       setText(young, notes.join(" "));
-      put(
+      update(
         missing,
         gaps.map((text) => h("li", h("span.warn", "incomplete"), text)),
       );
       setText(note, describeTotal(names, isOn));
       stopCounting ??= watch(countJobs, takeCounts, { isQuiet: true }); // Earlier, its scans would delay the figures.
     },
-    { still: rows },
   );
   return () => [stopCounting, stopListing, retries.stop].forEach((stop) => stop?.());
 }

@@ -19,6 +19,7 @@ import {
 } from "./api.js";
 import { connectionsPage } from "./connections.js";
 import { deadLettersPage } from "./dead_letters.js";
+import { closeDialog } from "./dialog.js";
 import { button, h, icon, isCommand, put, visible } from "./dom.js";
 import { exchangePage } from "./exchange.js";
 import { exchangesPage } from "./exchanges.js";
@@ -152,7 +153,7 @@ async function show() {
   leave();
   if (shownVhost !== namedVhost()) {
     // What was opened for one virtual host must not act in another.
-    document.querySelector("dialog")?.close();
+    closeDialog();
     main.replaceChildren();
     shownVhost = namedVhost();
   }
@@ -176,6 +177,7 @@ async function show() {
 }
 
 function askLogin() {
+  closeDialog();
   leave();
   nav.replaceChildren();
   main.replaceChildren();
@@ -204,13 +206,14 @@ for (const what of ["pointerdown", "keydown"]) addEventListener(what, noteUse);
 setInterval(() => {
   if (idleMs() < RENEW_MS) renew();
 }, RENEW_MS);
+addEventListener("popstate", closeDialog);
 addEventListener("popstate", show);
 addEventListener("moved", async () => {
   scrollTo(0, 0);
   await show();
   main.focus({ preventScroll: true }); // otherwise the keyboard and screen readers begin again at the navigation
 });
-addEventListener("vhosts", show);
+addEventListener("outdated", show);
 addEventListener("jobs", () => nav.hasChildNodes() && drawNavigation(me()));
 addEventListener("login", askLogin);
 finishSignOn().then(show);

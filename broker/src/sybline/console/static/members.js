@@ -2,7 +2,7 @@
 import { call, can, fetchData } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { age, button, bytes, count, h, setText } from "./dom.js";
-import { watch } from "./live.js";
+import { update, watch } from "./live.js";
 
 const CERTIFICATES = { clients: "Client certificate", peers: "Peer certificate" };
 const certificateName = (usage) => CERTIFICATES[usage] ?? usage;
@@ -79,12 +79,13 @@ const integrityDetails = ({ scrub_age_s: scrubAge, repairs, state_divergences: d
 export const memberCard = (member, heading, details, more) =>
   h(
     "article.card",
+    { "data-key": member.id, "data-ready": String(member.ready) },
     h(heading, member.name, h("span", `${member.state} · ID ${member.id}`)),
     details,
+    more,
     alarmsOf(member).map((alarm) => h("p.warn", alarm)),
     member.ready &&
       h("p.stop", { "data-may": String(member.may_stop) }, member.may_stop ? "Safe to stop" : member.why),
-    more,
   );
 
 export function membersPage(main) {
@@ -107,7 +108,7 @@ export function membersPage(main) {
 
   const detailsOf = (member) => [
     ["Ready", member.ready ? "yes" : member.why_not || "no response"],
-    ["Replication lag", member.leads ? "–" : `${count(Number(member.lag))} entries`],
+    ["Replication lag", member.leads ? "–" : member.lag === null ? "unknown" : `${count(member.lag)} entries`],
     ["Free disk space", member.disk_free === null ? "unknown" : bytes(member.disk_free)],
     ["Log size", member.log === null ? "unknown" : bytes(member.log)],
     ...(member.integrity ? integrityDetails(member.integrity) : []),
@@ -122,9 +123,12 @@ export function membersPage(main) {
   return watch(
     () => fetchData("members"),
     (data) => {
-      setText(say, verdict(data).slice(1).join(" "));
-      cards.replaceChildren(
-        ...data.members.map((member) =>
+      const [tone, ...texts] = verdict(data);
+      say.className = tone === "good" ? "soft" : "soft warn";
+      setText(say, texts.join(" "));
+      update(
+        cards,
+        data.members.map((member) =>
           memberCard(
             member,
             "h2",
@@ -141,6 +145,6 @@ export function membersPage(main) {
         ),
       );
     },
-    { still: cards },
+    { failed: () => [say, cards].forEach((each) => each.replaceChildren()) },
   );
 }

@@ -1,6 +1,7 @@
 // Where the effective options of a queue come from. It is shown only for a queue with a policy or job defaults.
 import { link } from "./address.js";
-import { h, put, table } from "./dom.js";
+import { h, table } from "./dom.js";
+import { update } from "./live.js";
 import { describeOptions } from "./options.js";
 
 const COLUMNS = { Option: "", Effective: "", From: "", "Own value": "" };
@@ -21,18 +22,15 @@ export function sourceTable() {
     h("header.head", h("h2", "Effective options"), matching),
     table(COLUMNS, rows),
   );
-  let drawn;
 
   function draw(queue) {
-    const { policy, operator_policy: operator, options, effective_options: effective, option_sources: sources } = queue;
+    const { policy, operator_policy: operator, effective_options: effective, option_sources: sources } = queue;
     section.hidden = !(policy || operator || queue.job_defaults || Object.values(sources ?? {}).includes("job defaults"));
-    const state = JSON.stringify([policy, operator, options, effective, queue.job_defaults]);
-    if (!effective || state === drawn) return;
-    drawn = state;
+    if (!effective) return;
     const names = { policy, "operator policy": operator },
       own = describeOptions(ownOptions(queue));
     const applied = Object.entries(names).flatMap(([kind, name]) => (name ? `${kind} ${name}` : []));
-    put(matching, h("a", { href: link("policies") }, applied.join(", ")));
+    update(matching, h("a", { href: link("policies") }, applied.join(", ")));
     const describeSource = (name) =>
       sources[name] === "job defaults" && name in (queue.job_defaults?.limits ?? {})
         ? "the application's code"
@@ -46,7 +44,7 @@ export function sourceTable() {
         h("td.text", name in sources ? describeSource(name) : "the queue"),
         h("td.text", name in sources ? own[i][2] : "–"),
       );
-    put(rows, describeOptions(effective).map(drawRow));
+    update(rows, describeOptions(effective).map(drawRow));
   }
   return { section, draw };
 }

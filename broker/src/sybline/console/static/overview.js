@@ -2,9 +2,9 @@
 import { link, pathOf } from "./address.js";
 import { fetchData, fetchListing, noteJobs, vhostOf } from "./api.js";
 import { depthChart, flowChart, sparkline } from "./chart.js";
-import { age, bytes, count, h, isUsed, put, setText } from "./dom.js";
+import { age, bytes, count, h, setText } from "./dom.js";
 import { jobQueueTable } from "./job_counts.js";
-import { watch } from "./live.js";
+import { update, watch } from "./live.js";
 import { memberCard, verdict } from "./members.js";
 import { troubledSchedules } from "./schedules.js";
 import { vhostSummary } from "./vhosts.js";
@@ -63,18 +63,18 @@ export function overviewPage(main) {
     setText(more, meaning);
   }
 
-  function drawJobs(found, isAsked) {
+  function drawJobs(found) {
     const others = found.total - JOB_QUEUES_SHOWN;
     noteJobs(found.total > 0);
-    if (found.total) jobs.draw(found, found.busiest.slice(0, JOB_QUEUES_SHOWN), isAsked);
+    if (found.total) jobs.draw(found, found.busiest.slice(0, JOB_QUEUES_SHOWN));
     else jobs.elements.forEach((each) => (each.hidden = true));
     setText(moreJobs, `and ${count(others)} more`);
     moreJobs.parentNode.hidden = others <= 0;
     if (found.total) setText(depth.figure.querySelector("h2"), "Waiting and failed in all queues");
   }
 
-  function drawTraffic({ total, troubled, first, ready, ins, outs, vhosts: sums, job_queues: jobQueues }, isAsked) {
-    drawJobs(jobQueues, isAsked);
+  function drawTraffic({ total, troubled, first, ready, ins, outs, vhosts: sums, job_queues: jobQueues }) {
+    drawJobs(jobQueues);
     vhosts.draw(sums);
     flow.draw([ins, outs]);
     depth.draw([ready]);
@@ -84,7 +84,7 @@ export function overviewPage(main) {
     const others = troubled - first.length,
       href = link("queues", { show: "attention" }),
       rest = others > 0 && h("li", h("a", { href }, `and ${count(others)} more`));
-    if (!isUsed(todo)) put(todo, first.map(drawTrouble), rest);
+    update(todo, first.map(drawTrouble), rest);
   }
 
   function drawTrouble(q) {
@@ -93,8 +93,9 @@ export function overviewPage(main) {
     const word = q.jobs || q.failed_of ? inJobWords : String,
       advice = h("span", q.troubles.map(({ text }) => word(text)).join(" "));
     const name = h("b", q.failed_of ?? q.name, h("small.in", vhostOf(q)));
-    const kind = h("span.warn", word(q.trouble));
-    return h("li", h("a", { href: pathOf(q.name, q.vhost) }, name, kind, advice, spark.svg));
+    const kind = h("span.warn", word(q.trouble)),
+      href = pathOf(q.name, q.vhost);
+    return h("li", { "data-key": href }, h("a", { href }, name, kind, advice, spark.svg));
   }
 
   const stops = [
@@ -104,14 +105,22 @@ export function overviewPage(main) {
       () => fetchData("members"),
       (data) => {
         judge(verdict(data));
-        members.replaceChildren(...data.members.map((one) => memberCard(one, "h3", h("p", describe(one)))));
+        update(members, data.members.map((one) => memberCard(one, "h3", h("p", describe(one)))));
         membersTitle.hidden = !data.members.length;
         setText(backup, data.members.length ? describeBackup(data.backup) : "");
       },
-      { failed: (text) => judge(["bad", "No response", text]) },
+      {
+        failed(error) {
+          judge(["bad", "No response", error.message]);
+          return update(members);
+        },
+      },
     ),
     watch(() => fetchListing("traffic"), drawTraffic, {
-      failed: () => setText(title, "Queue statistics are unavailable without a leader"),
+      failed() {
+        setText(title, "Queue statistics are unavailable");
+        update(todo);
+      },
     }),
   ];
   return () => stops.forEach((stop) => stop());

@@ -1,5 +1,6 @@
 // The table of a queue's consumers. Those with the oldest unacked messages are first.
 import { age, count, h, rate, setText, table } from "./dom.js";
+import { update } from "./live.js";
 import { pathOfSearch, term } from "./scan.js";
 import { inWords, t, titled } from "./words.js";
 
@@ -15,6 +16,7 @@ function drawRow(consumer, { name, stream: isReader }) {
     jobs = Number(unacked) ? h("a", { href, title: "Show its running jobs" }, held) : held;
   return h(
     "tr",
+    { "data-key": session },
     h("td", { title: `Session ${session}` }, username || "–", h("small.where", consumer.client_name)),
     h("td", address || "–"),
     h("td.wide", member || "–"),
@@ -38,17 +40,13 @@ export function consumerTable() {
     note = h("p"),
     list = table(titled(COLUMNS), rows, "table.consumers");
   list.hidden = true;
-  let before;
   return {
     section: h("section.card.table", h("header.head", h("div", h("h2", t`Consumers`), note)), list),
     draw(queue) {
       setText(note, inWords(explain(queue)));
       if (queue.stream) [...list.rows[0].cells].slice(-2).forEach((head, at) => setText(head, READER_TITLES[at]));
       list.hidden = !queue.consumers.length;
-      const drawn = queue.consumers.slice(0, ROWS_MAX).map((each) => drawRow(each, queue)),
-        text = JSON.stringify(drawn.map((row) => [...row.cells].map((cell) => cell.textContent)));
-      if (text !== before) rows.replaceChildren(...drawn); // New rows would drop a selected address.
-      before = text;
+      update(rows, queue.consumers.slice(0, ROWS_MAX).map((each) => drawRow(each, queue)));
     },
   };
 }

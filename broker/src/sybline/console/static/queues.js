@@ -3,9 +3,9 @@ import { createQueue, createStream } from "./actions.js";
 import { go, pathOf } from "./address.js";
 import { canAny, fetchData, fetchListing, noteJobs, showsAll, vhostOf } from "./api.js";
 import { sparkline } from "./chart.js";
-import { age, button, count, h, isCommand, isUsed, rate, setText, short } from "./dom.js";
+import { age, button, count, h, isCommand, rate, setText, short } from "./dom.js";
 import { jobQueueTable } from "./job_counts.js";
-import { watch } from "./live.js";
+import { update, watch } from "./live.js";
 
 const STEP = 50; // Rows to draw at first, and to add whenever the end of the table comes into view.
 const COLUMNS = [
@@ -38,14 +38,43 @@ const VIEWS = [
   ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0 && !q.retained],
 ];
 
-const keyOf = (q) => JSON.stringify([q.vhost, q.name]);
 const signed = (n) => (n < 0 ? "−" : "+") + count(Math.abs(n));
+
+function drawRow(q) {
+  const href = pathOf(q.name, q.vhost),
+    spark = sparkline(),
+    others = [q.blocked && `+${short(q.blocked)} blocked`, q.scheduled && `+${short(q.scheduled)} scheduled`];
+  if ("retained" in q) others.push(`${short(q.retained)} retained`);
+  spark.draw(q.trend);
+  const cells = {
+    name: [
+      h("a", { href, title: q.name }, q.name),
+      h("small.in", vhostOf(q)),
+      h("small.warn", [q.held_by, ...q.troubles.map(({ kind }) => kind)].filter(Boolean).join(", ")),
+      h("small.moves", !q.trouble && `${rate(q.in)} in · ${rate(q.out)} out`),
+    ],
+    ready: [h("span", count(q.ready - q.blocked)), h("small", others.filter(Boolean).join(", "))],
+    trend: spark.svg,
+    in: rate(q.in),
+    out: rate(q.out),
+    leased: count(q.leased),
+    consumers: q.origin === null && !("retained" in q) ? String(q.consumers) : "–",
+    oldest_s: age(q.oldest_s),
+    type: q.type || "–",
+    policy: q.policy || "–",
+  };
+  return h(
+    q.ready || q.leased || q.in ? "tr" : "tr.calm",
+    { "data-key": href, onclick: ({ target }) => target.closest("a") || go(href) },
+    COLUMNS.map(([key, , kind]) => h("td", { class: kind }, cells[key])),
+  );
+}
 
 export function queuesPage(main) {
   let sort = "ready",
     down = true,
     view = new URLSearchParams(location.search).get("show") === "attention" ? 1 : 0;
-  let queues = new Map(); // by `keyOf`
+  let queues = [];
   let missing; // Number of queues that have not loaded yet.
   let matching = []; // The queues that match the filter, sorted.
   let shown = []; // Those of them that are drawn.
@@ -65,7 +94,7 @@ export function queuesPage(main) {
     spellcheck: "false",
     oninput() {
       arrange();
-      drawJobQueues(true);
+      drawJobQueues();
     },
   });
   const chips = VIEWS.map(([label], i) =>
@@ -108,7 +137,7 @@ export function queuesPage(main) {
   const celery = h("button.chip", { type: "button", hidden: true, "aria-pressed": "false", onclick: flipCelery });
   const moreJobs = button("Show more", () => {
     mostJobQueues += STEP;
-    drawJobQueues(true);
+    drawJobQueues();
   });
   const jobs = jobQueueTable(moreJobs),
     search = h("label.search", filter, h("kbd", "/")),
@@ -140,9 +169,8 @@ export function queuesPage(main) {
   }
 
   /** Once there are job queues, they come first. The table of all queues stays open only if it has others. */
-  function drawJobQueues(isAsked) {
-    const all = [...queues.values()],
-      found = all.filter((q) => q.jobs);
+  function drawJobQueues() {
+    const found = queues.filter((q) => q.jobs);
     if (found.length || !missing) noteJobs(found.length > 0);
     if (folded.hidden && !found.length) return;
     if (folded.hidden) {
@@ -150,7 +178,7 @@ export function queuesPage(main) {
       jobs.elements[0].after(h("div.tools", search));
       folded.append(...parts);
       folded.hidden = false;
-      folded.open = view > 0 || missing > 0 || all.some((q) => !(q.jobs || q.failed_of || q.is_celerys));
+      folded.open = view > 0 || missing > 0 || queues.some((q) => !(q.jobs || q.failed_of || q.is_celerys));
       if (isTyping) filter.focus();
     }
     const sum = (state) => [state, found.reduce((total, q) => total + q.jobs[state], 0)],
@@ -159,55 +187,15 @@ export function queuesPage(main) {
     named.sort((a, b) => b.jobs.waiting - a.jobs.waiting || b.jobs.failed - a.jobs.failed);
     moreJobs.hidden = named.length <= mostJobQueues;
     const lacksFailed = found.some((q) => q.jobs.failed === null);
-    jobs.draw({ jobs: sums, lacks_failed: lacksFailed }, named.slice(0, mostJobQueues), isAsked);
+    jobs.draw({ jobs: sums, lacks_failed: lacksFailed }, named.slice(0, mostJobQueues));
   }
 
-  /** The row of a queue, made when it is first shown. */
-  function viewOf(q) {
-    if (q.view) return q.view;
-    const path = pathOf(q.name, q.vhost),
-      spark = sparkline(),
-      note = h("small.warn"),
-      ready = h("span"),
-      held = h("small"),
-      moves = h("small.moves");
-    const cells = Object.fromEntries(COLUMNS.map(([key, , kind]) => [key, h("td", { class: kind })]));
-    cells.name.append(h("a", { href: path, title: q.name }, q.name), h("small.in", vhostOf(q)), note, moves);
-    cells.ready.append(ready, held);
-    cells.trend.append(spark.svg);
-    const row = h("tr", { onclick: (event) => event.target.closest("a") || go(path) }, Object.values(cells));
-    return (q.view = { cells, note, ready, held, moves, spark, row });
-  }
-
-  function draw(q) {
-    const { cells, note, ready, held, moves, spark, row } = viewOf(q);
-    setText(ready, count(q.ready - q.blocked));
-    const others = [q.blocked && `+${short(q.blocked)} blocked`, q.scheduled && `+${short(q.scheduled)} scheduled`];
-    if ("retained" in q) others.push(`${short(q.retained)} retained`);
-    setText(held, others.filter(Boolean).join(", "));
-    setText(cells.in, rate(q.in));
-    setText(cells.out, rate(q.out));
-    setText(cells.leased, count(q.leased));
-    setText(cells.consumers, q.origin === null && !("retained" in q) ? String(q.consumers) : "–");
-    setText(cells.oldest_s, age(q.oldest_s));
-    setText(cells.type, q.type || "–");
-    setText(cells.policy, q.policy || "–");
-    setText(note, [q.held_by, ...q.troubles.map(({ kind }) => kind)].filter(Boolean).join(", "));
-    setText(moves, q.trouble ? "" : `${rate(q.in)} in · ${rate(q.out)} out`);
-    row.classList.toggle("calm", !q.ready && !q.leased && !q.in);
-    spark.draw(q.trend);
-  }
-
-  function take({ queues: listed, total }, isAsked) {
-    // Rows stay where they are while a pointer or the keyboard is among them, so that no click opens the wrong queue.
-    const isHeld = !isAsked && missing === 0 && isUsed(body);
-    const update = (given) => Object.assign(queues.get(keyOf(given)) ?? {}, { jobs: undefined }, given);
-    queues = new Map(listed.map((given) => [keyOf(given), update(given)]));
-    missing = total - queues.size;
-    if (!missing) drawTotals([...queues.values()]);
-    drawJobQueues(isAsked);
-    if (isHeld) shown.forEach(draw);
-    else arrange();
+  function take({ queues: listed, total }) {
+    queues = listed;
+    missing = total - queues.length;
+    if (!missing) drawTotals(queues);
+    drawJobQueues();
+    arrange();
   }
 
   function drawTotals(all) {
@@ -239,7 +227,7 @@ export function queuesPage(main) {
   /** Choose the queues to show, and their order. They come by virtual host and name, which remains the order among equals. */
   function arrange() {
     const words = filter.value.toLowerCase();
-    matching = [...queues.values()].filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
+    matching = queues.filter((q) => VIEWS[view][1](q) && q.name.toLowerCase().includes(words));
     const own = matching.filter((q) => q.is_celerys).length;
     celery.hidden = !own || words !== "" || view > 0;
     setText(celery, `Celery's own ${count(own)}`);
@@ -258,11 +246,7 @@ export function queuesPage(main) {
 
   function drawRows() {
     shown = matching.slice(0, most);
-    shown.forEach(draw);
-    shown.forEach(({ view: { row } }, i) => {
-      if (body.children[i] !== row) body.insertBefore(row, body.children[i] ?? null);
-    });
-    while (body.children.length > shown.length) body.lastChild.remove();
+    update(body, shown.map(drawRow));
     setText(rest, describeRest());
   }
 
@@ -278,7 +262,7 @@ export function queuesPage(main) {
     if (isTyping && event.key === "Escape") {
       filter.value = "";
       arrange();
-      drawJobQueues(true);
+      drawJobQueues();
       filter.blur();
     }
     const by = { ArrowDown: 1, ArrowUp: -1, ...(!isTyping && { j: 1, k: -1 }) }[event.key];
@@ -303,8 +287,8 @@ export function queuesPage(main) {
   // All queues may take seconds. Until they are there, the page shows the first ones, which often are all.
   let stop = watch(
     () => (showsAll() ? fetchListing("queues") : fetchData("first-queues")),
-    (some, isAsked) => {
-      take(some, isAsked);
+    (some) => {
+      take(some);
       if (!missing) return;
       stop();
       stop = watch(() => fetchData("queues"), take);

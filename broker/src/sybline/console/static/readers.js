@@ -2,6 +2,7 @@
 import { call, can } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { button, count, h, rate, setText, table } from "./dom.js";
+import { update } from "./live.js";
 
 export const PLACES = "first, last, next, an offset, an age such as 1h, or a time such as 2030-01-31T08:00:00Z";
 const COLUMNS = {
@@ -48,15 +49,16 @@ export function readerTable(name) {
   const rows = h("tbody"),
     note = h("p"),
     list = table(COLUMNS, rows, "table.readers");
-  const drawRow = ({ name: reader }) =>
+  const drawRow = ({ name: reader, offset, lag, missed, retention_percent: used }, running) =>
     h(
       "tr",
+      { "data-key": reader },
       h("td", reader),
-      h("td.n.wide"),
-      h("td.n"),
-      h("td.n"),
-      h("td.n.wide"),
-      h("td.n.wide"),
+      h("td.n.wide", offset),
+      h("td.n", count(lag)),
+      h("td.n", rate(running ? sumRates(running) : null)),
+      h("td.n.wide", count(missed)),
+      h("td.n.wide", `${used}%`),
       h(
         "td",
         can("PurgeQueue", name) &&
@@ -67,22 +69,13 @@ export function readerTable(name) {
           ),
       ),
     );
-  let before;
   return {
     section: h("section.card.table", h("header.head", h("div", h("h2", "Named readers"), note)), list),
     draw(readers, consumers) {
       setText(note, readers.length ? "" : "No reader has stored an offset.");
       list.hidden = !readers.length;
-      const names = JSON.stringify(readers.map((each) => each.name));
-      if (names !== before) rows.replaceChildren(...readers.map(drawRow)); // New rows would drop the focus.
-      before = names;
       const running = Map.groupBy(consumers, (each) => each.reader);
-      readers.forEach(({ name: reader, offset, lag, missed, retention_percent: used }, at) => {
-        const out = rate(running.has(reader) ? sumRates(running.get(reader)) : null);
-        [offset, count(Number(lag)), out, count(Number(missed)), `${used}%`].forEach((text, column) =>
-          setText(rows.rows[at].cells[column + 1], text),
-        );
-      });
+      update(rows, readers.map((each) => drawRow(each, running.get(each.name))));
     },
   };
 }

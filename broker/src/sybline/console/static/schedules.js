@@ -2,8 +2,8 @@
 import { link, pathOf } from "./address.js";
 import { call, can, listAll, listInVhosts, vhostOf } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
-import { age, button, count, h, put, setText, table } from "./dom.js";
-import { watch } from "./live.js";
+import { age, button, count, h, setText, table } from "./dom.js";
+import { update, watch } from "./live.js";
 import { pathOfWideSearch, term } from "./scan.js";
 
 const SHOWN_MAX = 500;
@@ -25,6 +25,7 @@ const ACTIONS = {
   Forget: ["ForgetSchedule", {}, "forgotten", "Its counts and its pause are lost. A running scheduler adds it again."],
 };
 const TIME = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "long", hourCycle: "h23" });
+const keyOf = ({ vhost, queue, name }) => JSON.stringify([vhost, queue, name]);
 const formatTime = (ms) => (Number(ms) ? TIME.format(Number(ms)) : "–");
 
 function actionButton(action, { queue, name, vhost }) {
@@ -73,6 +74,7 @@ const countsOf = ({ runs, skipped, gaps }) =>
 const drawRow = (each) =>
   h(
     "tr",
+    { "data-key": keyOf(each) },
     h(
       "td.text",
       each.name,
@@ -107,18 +109,19 @@ export function troubledSchedules() {
     section = h("section.card.list", { hidden: true }, title, list);
   function drawTrouble(each) {
     const name = h("b", each.name, h("small.in", vhostOf(each))),
+      kind = h("span.warn", each.status || "overdue"),
       place = h("span", `${troubleOf(each)}, in the queue ${each.queue}.`);
-    return h("li", h("a", { href: link("schedules") }, name, h("span.warn", each.status || "overdue"), place));
+    return h("li", { "data-key": keyOf(each) }, h("a", { href: link("schedules") }, name, kind, place));
   }
   function draw({ schedules }) {
     const troubled = schedules.filter(troubleOf);
     section.hidden = !troubled.length;
     setText(title, `${count(troubled.length)} ${troubled.length === 1 ? "schedule needs" : "schedules need"} attention`);
-    put(list, troubled.slice(0, OVERVIEW_MAX).map(drawTrouble));
+    update(list, troubled.slice(0, OVERVIEW_MAX).map(drawTrouble));
   }
   const load = () => listSchedules({ needs_attention: true });
   // The overview's other sections report a cluster that does not respond.
-  return { section, stop: watch(load, draw, { still: list, failed: () => {} }) };
+  return { section, stop: watch(load, draw, { failed: () => (section.hidden = true) }) };
 }
 
 export function schedulesPage(main) {
@@ -128,9 +131,8 @@ export function schedulesPage(main) {
   return watch(
     () => listSchedules({}),
     ({ schedules, total }) => {
-      put(rows, schedules.slice(0, SHOWN_MAX).map(drawRow));
+      update(rows, schedules.slice(0, SHOWN_MAX).map(drawRow));
       setText(note, describeTotal(total));
     },
-    { still: rows },
   );
 }

@@ -28,15 +28,14 @@ function joinConnections(sessions) {
 /** A login belongs to no virtual host, but a connection does. */
 const isHere = ({ connection }) => showsAll() || !connection?.vhost || connection.vhost === vhostName();
 
-/** Poll the sessions for `take`, and return a function that stops polling. For `still`, see `watch`. */
-export const watchSessions = (take, still, request) =>
+/** Poll the sessions for `take`, and return a function that stops polling. */
+export const watchSessions = (take, request) =>
   watch(
     async () => {
       const found = await listAll("Accounts/ListSessions", "sessions", { ...request, all_vhosts: showsAll() });
       return { sessions: found, total: found.length };
     },
     ({ sessions }) => take(joinConnections(sessions.filter(isHere))),
-    { still },
   );
 
 function end({ id, username, connection }) {

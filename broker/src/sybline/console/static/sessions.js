@@ -1,5 +1,6 @@
 // The sessions page: each session's user and unacked messages.
 import { age, count, h, setText, table } from "./dom.js";
+import { update } from "./live.js";
 import { describeUnacked, endButton, watchSessions } from "./session_list.js";
 
 const COLUMNS = { User: "name", Unacked: "", "Last used": "n", "Expires in": "n wide", "": "" };
@@ -8,6 +9,7 @@ const SHOWN_MAX = 1000;
 const drawRow = (session) =>
   h(
     "tr",
+    { "data-key": session.id },
     h("td.name", session.username, session.connection && ` (AMQP, ${session.connection.address})`),
     h("td", describeUnacked(session.held)),
     h("td.n", session.connection ? "–" : describeUse(Number(session.used_ms_ago))),
@@ -29,7 +31,7 @@ export function sessionsPage(main) {
 
   function draw() {
     const found = sessions.filter((session) => !holding.checked || session.held.length);
-    rows.replaceChildren(...found.slice(0, SHOWN_MAX).map(drawRow));
+    update(rows, found.slice(0, SHOWN_MAX).map(drawRow));
     const part = `Showing ${count(SHOWN_MAX)} of ${count(found.length)}. "sybline sessions list" lists all.`;
     setText(rest, found.length > SHOWN_MAX ? part : found.length ? "" : "No session has unacked messages.");
   }
@@ -37,5 +39,5 @@ export function sessionsPage(main) {
   return watchSessions((found) => {
     sessions = found.toSorted((a, b) => Boolean(b.held.length) - Boolean(a.held.length));
     draw();
-  }, rows);
+  });
 }

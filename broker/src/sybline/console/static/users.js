@@ -3,7 +3,7 @@ import { link } from "./address.js";
 import { call, can, isCurrentVhost, knownVhosts, listAll, listInVhosts, me, showsAll, vhostName, vhostOf } from "./api.js";
 import { ask, clusterCommand, command, compare, listed } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
-import { watch } from "./live.js";
+import { update, watch } from "./live.js";
 import { changePermissions, changeTags, changeTopic, showPermissions, showTags } from "./permissions.js";
 import { defaultVhostNote } from "./vhosts.js";
 
@@ -110,6 +110,7 @@ export function usersPage(main) {
   const userRow = (one, known) =>
     h(
       "tr",
+      { "data-key": one.name },
       h("td.name", one.name, one.owner && h("div.soft", `managed by ${one.owner.name}`)),
       h(
         "td",
@@ -133,6 +134,7 @@ export function usersPage(main) {
   const roleRow = (role) =>
     h(
       "tr",
+      { "data-key": role.name },
       h("td.name", role.name),
       h("td", role.built_in ? `built in: ${BUILT_IN[role.name] ?? describe(role.rights)}` : describe(role.rights)),
       h("td.n.wide", String(role.users)),
@@ -350,9 +352,8 @@ export function usersPage(main) {
       return { accounts, known, total: accounts.flatMap(({ places }) => places).length + known.length };
     },
     ({ accounts, known }) => {
-      users.replaceChildren(...accounts.map((one) => userRow(one, known)));
-      roles.replaceChildren(...known.map(roleRow));
+      update(users, accounts.map((one) => userRow(one, known)));
+      update(roles, known.map(roleRow));
     },
-    { still: lists },
   );
 }

@@ -1,9 +1,9 @@
 // The selector of the virtual host, and the page of all virtual hosts with their usage and limits.
 import { go, link, namedPage, namedVhost, pathIn } from "./address.js";
 import { call, can, canShowAll, fetchData, isCurrentVhost, knownVhosts, showsAll, vhostName } from "./api.js";
-import { ask, clusterCommand } from "./dialog.js";
-import { button, bytes, count, h, isUsed, put, rate, table } from "./dom.js";
-import { watch } from "./live.js";
+import { ask, clusterCommand, NEW_NAME } from "./dialog.js";
+import { button, bytes, count, h, rate, table } from "./dom.js";
+import { update, watch } from "./live.js";
 
 const LIMITS = [
   // field of VhostLimits, field of Vhost, label, format
@@ -12,7 +12,7 @@ const LIMITS = [
   ["max_bytes", "bytes", "Bytes", bytes],
   ["max_share", "share", "Share in percent", (percent) => `${percent}%`],
 ];
-const COLUMNS = { "Virtual host": "", Description: "wide", Connections: "n", Queues: "n", Size: "n", Share: "n", "": "" };
+const COLUMNS = { "Virtual host": "", Description: "wide", Connections: "n", Queues: "n", Size: "n", Share: "n wide", "": "" };
 const SUMMARY = { "Virtual host": "", Trouble: "", Queues: "n wide", Ready: "n", "In / s": "n wide", "Out / s": "n wide" };
 const SUMMARY_ROWS = 10;
 const ALMOST_FULL = 0.9; // as in troubles.py
@@ -45,6 +45,7 @@ const describeProblems = ({ limits, troubles }) =>
 const drawSummary = (vhost) =>
   h(
     "tr",
+    { "data-key": vhost.name },
     h("td.text", h("a", { href: pathIn(vhost, "queues") }, vhost.name)),
     h("td.text", describeProblems(vhost) ? h("span.warn", describeProblems(vhost)) : "none"),
     h("td.n.wide", count(vhost.queues)),
@@ -62,12 +63,11 @@ export function vhostSummary() {
   const rank = (vhost) => urgency(vhost) + Boolean(describeProblems(vhost));
   section.hidden = true;
   function draw(vhosts) {
-    if (isUsed(section)) return;
     section.hidden = vhosts.length < 2 && !vhosts[0]?.limits.length;
     const sorted = vhosts.toSorted((a, b) => rank(b) - rank(a) || b.ready - a.ready),
       others = vhosts.length - SUMMARY_ROWS;
-    put(rows, sorted.slice(0, SUMMARY_ROWS).map(drawSummary));
-    put(rest, others > 0 && h("a", { href: link("vhosts") }, `and ${count(others)} more`));
+    update(rows, sorted.slice(0, SUMMARY_ROWS).map(drawSummary));
+    update(rest, others > 0 && h("a", { href: link("vhosts") }, `and ${count(others)} more`));
   }
   return { section, draw };
 }
@@ -80,7 +80,7 @@ function edit(vhost) {
     title: vhost ? `Virtual host ${vhost.name}` : "New virtual host",
     text: "An empty limit means none.",
     fields: [
-      ...(vhost ? [] : [{ name: "name", label: "Name", required: true }]),
+      ...(vhost ? [] : [NEW_NAME]),
       { name: "description", label: "Description", value: vhost?.description },
       ...LIMITS.map(([name, , label]) => ({
         name,
@@ -114,7 +114,7 @@ function edit(vhost) {
       });
       return `The virtual host ${name} is saved.`;
     },
-    done: () => dispatchEvent(new Event("vhosts")),
+    done: () => dispatchEvent(new Event("outdated")),
   });
 }
 
@@ -133,7 +133,7 @@ function remove(vhost) {
       await call("Vhosts/DeleteVhost", { name });
       return `The virtual host ${name} is deleted.`;
     },
-    done: () => (isCurrentVhost(vhost) ? go("vhosts") : dispatchEvent(new Event("vhosts"))),
+    done: () => (isCurrentVhost(vhost) ? go("vhosts") : dispatchEvent(new Event("outdated"))),
   });
 }
 
@@ -141,7 +141,7 @@ function drawUsage(vhost, [limit, usage, , format]) {
   const used = Number(vhost[usage] ?? 0),
     most = Number(vhost.limits?.[limit] ?? Infinity);
   return h(
-    "td.n",
+    limit === "max_share" ? "td.n.wide" : "td.n",
     h(used >= most * ALMOST_FULL ? "span.warn" : "span", format(used)),
     h("small", most === Infinity ? "no limit" : `of ${format(most)}`),
   );
@@ -150,6 +150,7 @@ function drawUsage(vhost, [limit, usage, , format]) {
 const drawRow = (vhost) =>
   h(
     "tr",
+    { "data-key": vhost.name },
     h(
       "td.text",
       h("a", { href: pathIn(vhost, "queues") }, vhost.name),
@@ -183,5 +184,5 @@ export function vhostsPage(main) {
     ),
     h("section.card.table.dense", table(COLUMNS, rows)),
   );
-  return watch(listWithProblems, ({ vhosts }) => put(rows, vhosts.map(drawRow)), { still: rows });
+  return watch(listWithProblems, ({ vhosts }) => update(rows, vhosts.map(drawRow)));
 }
