@@ -3,7 +3,8 @@
 /** The URL that the console is served under. It ends with a slash, and every other URL is relative to it. */
 export const BASE = new URL("..", import.meta.url).href;
 
-const parameter = (name) => new URLSearchParams(location.search).get(name);
+/** Return a parameter of the address bar, or null. */
+export const parameter = (name) => new URLSearchParams(location.search).get(name);
 
 /** Return the page that the address bar names, such as "queues"; "" for the first page. */
 export const namedPage = () => location.pathname.split("/").at(-1);
@@ -31,6 +32,12 @@ export const pathOfExchange = (exchange, vhost) => link("exchanges", { name: exc
 
 /** Return the address of a page in a virtual host, given as in ListVhosts; without one, in all. */
 export const pathIn = (vhost, path) => link(path || "./", { vhost: vhost?.name ?? "" });
+
+/** Put a parameter into the address bar, or remove it if it is empty, and stay on the page. */
+export function setParameter(name, value) {
+  const all = Object.fromEntries(new URLSearchParams(location.search));
+  history.replaceState(null, "", link(location.pathname, { ...all, [name]: value }));
+}
 
 /** Open the page at an address. */
 export function go(path) {

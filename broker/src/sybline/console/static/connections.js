@@ -1,6 +1,6 @@
 // The connections page: all AMQP connections with their channels, whether they publish, consume or idle.
 import { vhostOf } from "./api.js";
-import { count, h, setText, table } from "./dom.js";
+import { count, filterBox, h, setText, table } from "./dom.js";
 import { update } from "./live.js";
 import { describeUnacked, endButton, watchSessions } from "./session_list.js";
 
@@ -74,7 +74,7 @@ function drawRows(session, opened, redraw) {
 export function connectionsPage(main) {
   const rows = h("tbody"),
     rest = h("p.none"),
-    filter = h("input", { type: "search", placeholder: "Filter", "aria-label": "Filter connections", oninput: draw });
+    filter = filterBox("Filter connections", draw, "Filter");
   const opened = new Set();
   let connections = [];
   main.append(

@@ -1,10 +1,10 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
 import { namedVhost, pathOf } from "./address.js";
 import { fetchListing, hasJobs, loadVerdicts, mayTry, noteJobs, vhostOf } from "./api.js";
-import { age, button, count, h, setText } from "./dom.js";
+import { age, button, count, filterBox, h, setText } from "./dom.js";
 import { steadily, update, watch } from "./live.js";
-import { countRedrivable, explain, redriveDialog } from "./redrive.js";
-import { Counts, pathOfSearch, scan, term } from "./scan.js";
+import { countRedrivable, redriveDialog } from "./redrive.js";
+import { beginsWithJob, Counts, explain, mayBeLeftOver, pathOfSearch, scan, term } from "./scan.js";
 import { inWords, speakOfJobs, t } from "./words.js";
 
 const COLUMNS = [
@@ -29,11 +29,18 @@ function describeSources({ origin }, counts) {
 
 function describeReasons({ name, origin, vhost }, { counts, problem }) {
   if (problem || !counts) return problem ?? "";
-  const reasons = counts.largest("reason").filter(([reason]) => reason || origin !== null);
-  const links = reasons.map(([reason, total], at) => {
-    const href = pathOfSearch(name, reason && term("reason", reason), vhost);
-    return [at > 0 && ", ", h("a", { href }, `${count(total)} ${inWords(explain(reason))}`)];
-  });
+  // A worker rejects a job that has raised an exception, so the exception is the reason.
+  const errors = counts.largest("error_type").filter(([type]) => type),
+    explained = errors.reduce((sum, [, total]) => sum + total, 0);
+  const reasons = counts
+    .largest("reason")
+    .map(([reason, total]) => [reason, reason === "discarded" ? total - explained : total])
+    .filter(([reason, total]) => total > 0 && (reason || origin !== null));
+  const links = [
+    ...errors.slice(0, SOURCES_SHOWN).map(([type, total]) => [term("error-type", type), total, type]),
+    ...(errors.length > SOURCES_SHOWN ? [["", errors.length - SOURCES_SHOWN, "more kinds of errors"]] : []),
+    ...reasons.map(([reason, total]) => [reason && term("reason", reason), total, inWords(explain(reason))]),
+  ].map(([q, total, text], at) => [at > 0 && ", ", h("a", { href: pathOfSearch(name, q, vhost) }, `${count(total)} ${text}`)]);
   return [...links.flat(), !counts.progress.complete && " so far …"];
 }
 
@@ -42,6 +49,8 @@ export function deadLettersPage(main) {
     heading = h("h1", hasJobs() ? "Failed jobs" : "Dead letters"),
     none = h("p.none");
   const details = new Map(); // By `keyOf`: {counts, problem, ready, dueMs}, where `ready` is as of that count.
+  const leftOver = new Map(); // By `keyOf`: whether it has the jobs of a deleted queue.
+  const isOfJobs = (queue) => Boolean(queue.failed_of || leftOver.get(keyOf(queue)));
   let queues = [],
     shown = [],
     most = STEP,
@@ -49,14 +58,7 @@ export function deadLettersPage(main) {
     isDescending = true,
     isCounting = false;
 
-  const filter = h("input", {
-    type: "search",
-    placeholder: "Filter queues",
-    "aria-label": "Filter queues",
-    autocomplete: "off",
-    spellcheck: "false",
-    oninput: arrange,
-  });
+  const filter = filterBox("Filter queues", arrange);
   function sortBy(column) {
     isDescending = sort === column ? !isDescending : column > 0;
     sort = column;
@@ -139,7 +141,8 @@ export function deadLettersPage(main) {
       redraw();
       return rows.isConnected;
     }
-    const request = { name, by: ["reason", "source"], filter: { states: ["ready", "blocked"] } };
+    const by = ["reason", "source", ...(isOfJobs(queue) ? ["error_type"] : [])],
+      request = { name, by, filter: { states: ["ready", "blocked"] } };
     await scan("CountMessages", request, take, vhost).catch((error) => {
       Object.assign(known, { problem: error.message, ready: null }); // It is tried again.
       redraw();
@@ -147,13 +150,23 @@ export function deadLettersPage(main) {
     known.dueMs = Date.now() + Math.max((Date.now() - began) * REST_FACTOR, known.problem ? RETRY_MS : 0);
   }
 
+  async function list() {
+    const found = await fetchListing("dead-letters"),
+      unknown = found.queues.filter((queue) => mayBeLeftOver(queue) && !leftOver.has(keyOf(queue)));
+    // The count of its reasons reports an error.
+    for (const queue of unknown.slice(0, STEP))
+      leftOver.set(keyOf(queue), await beginsWithJob(queue.name, queue.vhost).catch(() => false));
+    return found;
+  }
+
   return watch(
-    () => fetchListing("dead-letters"),
+    list,
     (found) => {
       ({ queues } = found);
-      noteJobs(found.has_jobs);
-      speakOfJobs(found.has_jobs && queues.every((queue) => queue.failed_of));
-      setText(heading, found.has_jobs ? "Failed jobs" : "Dead letters");
+      const existJobs = found.has_jobs || queues.some(isOfJobs);
+      noteJobs(existJobs);
+      speakOfJobs(existJobs && queues.every(isOfJobs));
+      setText(heading, existJobs ? "Failed jobs" : "Dead letters");
       heads.forEach((head, at) => setText(head.firstChild, inWords(COLUMNS[at][0])));
       arrange();
     },

@@ -4,6 +4,7 @@ import { superviseChanges } from "./api.js";
 import { button, h, setText, visible } from "./dom.js";
 
 const RESEND_MS = 240_000; // Members remember an idempotency key for five minutes.
+const FIELD_PATH = /^(?:\w+(?:\[\d+\])?\.)+(\w+)(?= must be )/; // In an error, as in groups[0].options.rate_limit.
 const UNKNOWN = "It is not known whether the change was made.";
 
 /** The field for the name of a new object. */
@@ -62,10 +63,10 @@ export function compare(before, text) {
   };
 }
 
-function drawInput(field) {
+function drawInput({ name, required, placeholder, ...field }) {
   // Browsers ignore "off" on a password field, and would fill in the administrator's own password.
   const autocomplete = field.type === "password" ? "new-password" : "off";
-  const settings = { name: field.name, required: field.required, autocomplete, spellcheck: "false" };
+  const settings = { name, required, placeholder, autocomplete, spellcheck: "false" };
   if (field.type === "textarea") return h("textarea", { ...settings, rows: 5 }, field.value);
   if (field.type === "list") return h("textarea", { ...settings, rows: 3 }, (field.value ?? []).join("\n"));
   if (field.options)
@@ -97,8 +98,9 @@ async function sendOnce(attempt, method, wantsAgain) {
 
 /**
  * Open a dialog, unless one is open. It is over once the broker has made a change, so `run` should need only one call.
- * fields: [{name, label, type, value, hint, required, options, isName}]. Options are [[value, label]]; the type "list"
- * is parsed by `listed`. A name must not begin or end with a space.
+ * fields: [{name, label, type, value, hint, placeholder, required, options, isName}]. Options are [[value, label]];
+ * the type "list" is parsed by `listed`. A name must not begin or end with a space.
+ * search: The filter that selects what is changed.
  * more: Further fields, which are folded away at first.
  * typed: A name that the user must type to confirm.
  * shown(values): Returns the equivalent command, or "" if there is none.
@@ -110,6 +112,7 @@ async function sendOnce(attempt, method, wantsAgain) {
 export function ask({
   title,
   text = "",
+  search = "",
   fields = [],
   more = [],
   typed = "",
@@ -186,6 +189,8 @@ export function ask({
     say(await run(given, say));
   }
 
+  const labelOf = (_, name) => all.find((field) => field.name === name)?.label ?? "The value";
+
   function finish() {
     go.remove();
     setText(close, "Close");
@@ -206,7 +211,7 @@ export function ask({
       finish();
     } catch (error) {
       say("");
-      showProblem(error.message);
+      showProblem(error.message.replace(FIELD_PATH, labelOf));
       if (hasChanged) return finish();
       go.disabled = locked.disabled = false;
       focused.focus();
@@ -231,6 +236,7 @@ export function ask({
       { onsubmit: submit, oninput: changed },
       h("h2", { id: "dialog-title" }, title),
       text && h("p", text),
+      search && h("p", "Filter: ", h("code", search)),
       locked,
       shown && h("p.command", h("span", "Equivalent command"), line),
       preview && effect,

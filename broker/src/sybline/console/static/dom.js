@@ -1,4 +1,5 @@
 // Builds elements without HTML strings. External text always becomes a text node, so it cannot inject markup.
+import { parameter, setParameter } from "./address.js";
 import { inWords } from "./words.js";
 
 const SVG = "http://www.w3.org/2000/svg";
@@ -44,6 +45,16 @@ export function put(element, ...children) {
 
 /** Make a button; `kind` is its class. */
 export const button = (label, onclick, kind) => h("button", { type: "button", class: kind, onclick }, label);
+
+/** Make the input that filters a list. The address holds its text. */
+export function filterBox(label, onChange, placeholder = label) {
+  const settings = { type: "search", placeholder, "aria-label": label, autocomplete: "off", spellcheck: "false" };
+  function oninput({ target }) {
+    setParameter("filter", target.value);
+    onChange();
+  }
+  return h("input", { ...settings, value: parameter("filter") ?? "", oninput });
+}
 
 /** Make a table with these columns: their titles and classes. A column without a title has buttons. */
 export function table(columns, rows, kind = "table") {

@@ -3,7 +3,7 @@ import { pathOfExchange } from "./address.js";
 import { call, canAny, listInVhosts, vhostOf } from "./api.js";
 import { kindOf } from "./bindings.js";
 import { ask, command, NEW_NAME } from "./dialog.js";
-import { button, count, h, rate, setText, table } from "./dom.js";
+import { button, count, filterBox, h, rate, setText, table } from "./dom.js";
 import { update, watch } from "./live.js";
 import { traceForm } from "./trace.js";
 import { defaultVhostNote } from "./vhosts.js";
@@ -80,12 +80,7 @@ async function listExchanges(prefix) {
 export function exchangesPage(main) {
   const rows = h("tbody"),
     rest = h("p.none");
-  const filter = h("input", {
-    type: "search",
-    placeholder: "Name begins with",
-    "aria-label": "Filter exchanges",
-    oninput: () => dispatchEvent(new Event("changed")),
-  });
+  const filter = filterBox("Filter exchanges", () => dispatchEvent(new Event("changed")), "Name begins with");
   main.append(
     h("header.head", h("h1", "Exchanges"), canAny(["CreateQueue"]) && button("New exchange", create, "primary")),
     defaultVhostNote("New exchanges and traces use"),

@@ -2,11 +2,12 @@
 import { call, can } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count, h, setText, table } from "./dom.js";
+import { update } from "./live.js";
 import { describeRate } from "./options.js";
 import { inWords, t, titled } from "./words.js";
 
 const SHOWN = 100;
-const COLUMNS = { Group: "", Paused: "", "Rate limit": "n", "Max unacked": "n wide", Messages: "n wide", Actions: "" };
+const COLUMNS = { Group: "", Paused: "", "Rate limit": "n", "Max unacked": "n", Messages: "n wide", Actions: "" };
 const LIMITS = [
   { name: "rate_limit", label: "Rate limit", hint: "deliveries per period, such as 5/s or 100/m" },
   { name: "rate_burst", label: "Rate burst", type: "number", min: 0, hint: "most deliveries at once" },
@@ -69,37 +70,37 @@ export function groupOverrides(name) {
     button(t`Limit a group`, () => setLimits(name)),
   );
   const section = h(
-    "section.card.table",
+    "section.card.table.dense.overrides",
     { hidden: true, "aria-label": t`Overrides for groups` },
     h("header.head", h("div", h("h2", t`Overrides for groups`), note), adding),
     list,
   );
   let known = new Map(),
-    isWhole = true,
-    before;
-  const toggles = new Set();
+    isWhole = true;
 
   function actionsOf(group) {
     if (!mayChange()) return null;
-    const pause = button("Pause", () => setPaused(name, group, true)),
-      resume = button("Resume", () => setPaused(name, group, false));
-    const actions = h(
+    const isPaused = Boolean(known.get(group)?.options.paused),
+      mayBePaused = isPaused || !(isWhole || known.has(group));
+    return h(
       "div.actions",
-      pause,
-      resume,
+      !isPaused && button("Pause", () => setPaused(name, group, true)),
+      mayBePaused && button("Resume", () => setPaused(name, group, false)),
       button("Limits", () => setLimits(name, group, known.get(group)?.options)),
     );
-    function toggle() {
-      pause.hidden = Boolean(known.get(group)?.options.paused);
-      resume.hidden = !pause.hidden && (isWhole || known.has(group)); // One that is not listed may be paused.
-    }
-    toggle();
-    toggles.add([actions, toggle]);
-    return actions;
   }
 
-  const drawRow = ({ group }) =>
-    h("tr", h("td", group), h("td"), h("td.n"), h("td.n.wide"), h("td.n.wide"), h("td", actionsOf(group)));
+  const drawRow = ({ group, options: own, paused_ms: pausedMs, messages }) =>
+    h(
+      "tr",
+      { "data-key": group },
+      h("td.text", group),
+      h("td", own.paused ? `for ${age(Number(pausedMs) / 1000)}` : "no"),
+      h("td.n", [describeRate(own), own.rate_burst && `burst ${own.rate_burst}`].filter(Boolean).join(", ") || "–"),
+      h("td.n", own.max_unacked ? count(own.max_unacked) : "–"),
+      h("td.n.wide", messages ? count(messages) : "–"), // It is a text, and absent without the permission to peek.
+      h("td", actionsOf(group)),
+    );
 
   async function load({ flow }) {
     if (!flow?.group_exceptions) return { groups: [], total: 0 };
@@ -114,21 +115,7 @@ export function groupOverrides(name) {
     section.hidden = !(total || (mayChange() && (effective?.group_max_unacked || effective?.group_rate_limit)));
     const cut = `The first ${groups.length} of ${count(total)}. \`sybline queues overrides\` lists all.`;
     setText(note, total ? (isWhole ? "" : cut) : t`No group is paused or has limits of its own.`);
-    const names = JSON.stringify([...known.keys()]);
-    if (names !== before) rows.replaceChildren(...groups.map(drawRow)); // New rows would drop the focus.
-    before = names;
-    groups.forEach(({ options: own, paused_ms: pausedMs, messages }, at) => {
-      const paused = own.paused ? `for ${age(Number(pausedMs) / 1000)}` : "no",
-        rate = [describeRate(own), own.rate_burst && `burst ${own.rate_burst}`].filter(Boolean).join(", "),
-        size = messages ? count(Number(messages)) : "–"; // It is a text, and absent without the permission to peek.
-      [paused, rate || "–", own.max_unacked ? count(own.max_unacked) : "–", size].forEach(
-        (text, column) => setText(rows.rows[at].cells[column + 1], text),
-      );
-    });
-    for (const each of toggles) {
-      if (each[0].isConnected) each[1]();
-      else toggles.delete(each);
-    }
+    update(rows, groups.map(drawRow));
   }
   return { section, load, draw, actionsOf };
 }

@@ -2,15 +2,17 @@
 import { namedObject, namedVhost, pathOf } from "./address.js";
 import { fetchData, loadVerdicts, noteJobs } from "./api.js";
 import { command } from "./dialog.js";
-import { h, icon, moment, pairs, put, setText } from "./dom.js";
+import { h, icon, moment, pairs, setText } from "./dom.js";
 import { drawRuns } from "./job_runs.js";
-import { watch, weighTime } from "./live.js";
+import { update, watch, weighTime } from "./live.js";
 import { drawError, drawMessage, drawState } from "./message_details.js";
 import { actionButtons, BODY_BYTES } from "./message_list.js";
 import { callWhenFree, scan } from "./scan.js";
 import { speakOfJobs } from "./words.js";
 
 const RUNS_MAX = 100;
+const SETTLE_MS = 3000; // A run reaches the history within 2 s, and a scan misses a job that is changing queues.
+const GONE = "This job is no longer in its queue: it has finished, or was deleted.";
 
 /** Return the job's `runs`, newest first, with the rest of the last response. */
 async function findRuns(name, filter, notes, isOpen) {
@@ -25,6 +27,8 @@ async function findRuns(name, filter, notes, isOpen) {
   } catch (error) {
     notes.push(`The history was not searched: ${error.message}`);
   }
+  // The broker counts anew after a redrive, but these are the attempts of one job.
+  history.runs.reduceRight((before, run) => (run.attempt = Math.max(run.attempt, before + 1)), 0);
   return history;
 }
 
@@ -54,8 +58,10 @@ async function findMessages(name, filter, notes, goesOn) {
   return found;
 }
 
-function drawStored([name, message]) {
-  const queue = { name, vhost: namedVhost() };
+function drawStored([name, stored], runs) {
+  const queue = { name, vhost: namedVhost() },
+    failed = runs.find(({ outcome }) => ["failed", "retried"].includes(outcome))?.attempt ?? 0,
+    message = { ...stored, failed_attempts: Math.max(stored.failed_attempts ?? 0, failed) };
   return h("section.card.whole", drawMessage(queue, message, actionButtons(queue, message)));
 }
 
@@ -90,7 +96,7 @@ export function jobPage(main) {
   }
   main.append(h("a.up", { href: pathOf(name) }, icon("back"), name), h("header.head", title), body);
   speakOfJobs(true);
-  let before;
+  let known, absentMs;
 
   async function load() {
     const [beganMs, filter, notes] = [performance.now(), { job_id: id }, []],
@@ -100,17 +106,18 @@ export function jobPage(main) {
   }
 
   function draw({ history, found, notes }) {
-    // Only a change of the job may close the envelope, or drop a selection or the focus.
-    const now = JSON.stringify([found.map(([place, each]) => [place, each.id, each.state]), history.runs, notes]),
-      isRead = body.querySelector("details[open], :focus, button:hover") || !getSelection().isCollapsed;
-    if (now === before && isRead) return;
-    before = now;
     const [last] = history.runs,
-      job = found[0]?.[1] ?? last;
-    setText(title, job ? job.call || job.job || id : `Job ${id} was not found`);
-    put(
+      // An earlier failure is not the end of a job that this page has seen in a queue since.
+      isOpen = ["retried", "unknown", undefined, ...(known?.state ? ["failed"] : [])].includes(last?.outcome);
+    absentMs = found.length || !isOpen ? undefined : (absentMs ?? Date.now());
+    const isSettled = !absentMs || Date.now() - absentMs >= SETTLE_MS;
+    known = found[0]?.[1] ?? known ?? last;
+    setText(title, known ? known.call || known.job || id : isSettled ? `Job ${id} was not found` : "Searching …");
+    update(
       body,
-      found.length ? found.map(drawStored) : last && drawFinished(last),
+      found.map((each) => drawStored(each, history.runs)),
+      !isSettled && h("p.soft", "The job is not in its queue. Looking for its last run …"),
+      isSettled && !found.length && (last ? drawFinished(last) : known && h("p.soft", GONE)),
       history.enabled && drawAttempts(history),
       notes.map((text) => h("p.soft", text)),
       h("p.command", h("span", "Equivalent command"), h("code", command("queues job", name, id))),

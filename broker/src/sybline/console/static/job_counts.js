@@ -4,7 +4,7 @@ import { fetchData, mayTry, vhostOf } from "./api.js";
 import { count, h, setText, short, table } from "./dom.js";
 import { drawWaits } from "./job_waits.js";
 import { steadily, update, watch, weighTime } from "./live.js";
-import { pathOfSearch, pathOfWideSearch, term } from "./scan.js";
+import { linkTo, narrowed, pathOfSearch, pathOfWideSearch, term } from "./scan.js";
 
 const STATES = { waiting: "Waiting", scheduled: "Scheduled", running: "Running", retrying: "Retrying", failed: "Failed" };
 const ROUND_MS = 2000; // After this time, no further queue is examined until the next poll.
@@ -14,11 +14,11 @@ const UNKNOWN = "Failed jobs are in a shared queue, or in one that you may not s
 const keyOf = ({ name, vhost }) => pathOf(name, vhost);
 const mayHaveRetries = ({ waiting, scheduled }) => waiting + scheduled > 0;
 
-/** Return the address of a queue's jobs in one state. */
+/** Return the address of a queue's jobs in one state. It keeps the other conditions of the page's search. */
 export function pathOfState({ name, vhost, jobs, failed_in: failedIn }, state) {
-  if (state === "failed" && failedIn) return pathOf(failedIn, vhost);
-  if (jobs[state] === null) return pathOfWideSearch("state:failed", vhost);
-  return pathOfSearch(name, term("job-state", state), vhost);
+  if (state === "failed" && failedIn) return pathOfSearch(failedIn, narrowed("job-state", ""), vhost);
+  if (jobs[state] === null) return pathOfWideSearch(narrowed("state", "failed"), vhost);
+  return pathOfSearch(name, narrowed("job-state", state), vhost);
 }
 
 /**
@@ -79,7 +79,8 @@ export function stateTiles() {
       const { state } = tile.dataset,
         [text, why] = describeCount(counts, state, (jobs) => (jobs < 100_000 ? count(jobs) : short(jobs)));
       setText(tile.lastChild, text);
-      Object.assign(tile, { href: pathFor(state), title: why }).classList.toggle("some", counts.jobs[state] > 0);
+      Object.assign(tile, linkTo(() => pathFor(state)), { title: why });
+      tile.classList.toggle("some", counts.jobs[state] > 0);
     }
   }
   return { section, draw };

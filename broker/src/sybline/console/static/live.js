@@ -22,6 +22,7 @@ const keyOf = (node) => node.dataset?.key ?? (node.nodeName === "BUTTON" ? node.
 /** Make a node look and act like a new one. It keeps the focus, a selection, and a click that has begun. */
 function morph(node, fresh) {
   if (!fresh.tagName) return node.data === fresh.data ? node : Object.assign(node, { data: fresh.data });
+  if (node.dataset.fixed) return node;
   for (const name of new Set([...node.getAttributeNames(), ...fresh.getAttributeNames()])) {
     const value = fresh.getAttribute(name);
     if (name === "open" || value === node.getAttribute(name)) continue; // Only the user folds details.
@@ -34,7 +35,7 @@ function morph(node, fresh) {
 
 function merge(parent, wanted) {
   const old = [...parent.childNodes],
-    kindOf = (node) => JSON.stringify([node.nodeName, keyOf(node)]),
+    kindOf = (node) => JSON.stringify([node.nodeName, keyOf(node), node.dataset?.fixed]),
     unused = Map.groupBy(old, kindOf);
   let nodes = wanted.map((fresh) => {
     const node = unused.get(kindOf(fresh))?.shift();
@@ -66,6 +67,7 @@ function merge(parent, wanted) {
  * As `put`, for what a poll draws again. Give each item of a list a `data-key`; a button's key is its label. While the
  * pointer or the keyboard is among them, a poll keeps their order, and strikes out those that are gone.
  * The old elements stay, so a handler must be `onclick`, and must not refer to an element that was made with it.
+ * An element that needs more gets `data-fixed`, and is left alone until that value changes.
  */
 export const update = (element, ...children) => merge(element, [...put(element.cloneNode(), ...children).childNodes]);
 
@@ -149,6 +151,23 @@ export function watch(ask, take, { isQuiet, failed } = {}) {
     removeEventListener("changed", poll);
     report(poll, "");
     main.removeAttribute("style");
+  };
+}
+
+/**
+ * Return `follow(state)` for a list that costs too much for every poll. It calls `reload` once the state has changed,
+ * and then rests for ten times as long as that took. If `reload` returns false, it is called again at the next poll.
+ */
+export function follower(reload) {
+  let seen,
+    dueMs = 0;
+  return async (state) => {
+    seen ??= state;
+    if (state === seen || performance.now() < dueMs) return;
+    const beganMs = performance.now();
+    dueMs = Infinity;
+    if ((await reload()) !== false) seen = state;
+    dueMs = beganMs + 11 * (performance.now() - beganMs);
   };
 }
 

@@ -44,11 +44,8 @@ async function purge(request, progress) {
  * seen: The {total, unacked} that `text` names. `recount(progress)` returns the same as of now, or null if stopped.
  * select(): Returns the fields of PurgeMatching that select the messages.
  */
-function purgeDialog({ name, title, text, filter = {}, seen, recount, select, done }) {
-  let hasRun = false;
+function purgeDialog({ name, title, text, filter = {}, search, seen, recount, select, done }) {
   async function run({ leased }, progress) {
-    if (hasRun) throw new Error("Some messages may be deleted already. Close this dialog, and count again.");
-    hasRun = true;
     const deletable = ({ total, unacked }) => total - (leased ? 0 : unacked);
     const request = { name, leased, count: deletable(seen), ...(await select()) };
     const purged = await purge(request, progress);
@@ -60,6 +57,7 @@ function purgeDialog({ name, title, text, filter = {}, seen, recount, select, do
   ask({
     title,
     text,
+    search,
     typed: name,
     fields: [{ name: "leased", label: t`Also delete unacked messages`, type: "checkbox" }],
     action: t`Delete the messages`,
@@ -90,7 +88,7 @@ export function deleteAll({ name, counts, lost, done }) {
 }
 
 /** Count the matching messages, and offer to delete those. `done` is called after a change. */
-export async function deleteMatching({ name, filter, say, done }) {
+export async function deleteMatching({ name, filter, search, say, done }) {
   async function recount(progress) {
     const counts = await countMatches(name, filter, "state", progress);
     if (!counts) return null;
@@ -105,6 +103,7 @@ export async function deleteMatching({ name, filter, say, done }) {
     title: t`Delete the matching messages of ${name}`,
     text: t`Matching: ${messages(total)}${held}. They will be lost. Messages that arrive from now on stay.`,
     filter,
+    search,
     seen,
     recount,
     select: () => ({ filter, cursor, decode: true }),
@@ -113,7 +112,7 @@ export async function deleteMatching({ name, filter, say, done }) {
 }
 
 /** The same for a redrive. For `origin`, see `redriveDialog`. */
-export async function redriveMatching({ name, filter, origin, say, done }) {
+export async function redriveMatching({ name, filter, search, origin, say, done }) {
   const states = REDRIVABLE.filter((state) => filter.states?.includes(state) ?? true);
   if (!states.length) throw new Error("Only ready and blocked dead letters can be redriven.");
   const recount = (progress) => countMatches(name, { ...filter, states }, "reason", progress);
@@ -123,11 +122,12 @@ export async function redriveMatching({ name, filter, origin, say, done }) {
   const total = lettersOf(counts);
   if (!total) throw new Error("None of the matching messages is a dead letter.");
   const describeRest = async (progress) => describeOthers(lettersOf(await recount(progress)));
-  redriveDialog({ queue: name, origin, total, done, filter, cursor: counts.progress.first_cursor, describeRest });
+  const cursor = counts.progress.first_cursor;
+  redriveDialog({ queue: name, origin, total, done, filter, search, cursor, describeRest });
 }
 
 /** Count the matching messages that wait for a delay or a backoff, and offer to end it. */
-export async function runMatching({ name, filter: searched, say, done }) {
+export async function runMatching({ name, filter: searched, search, say, done }) {
   const filter = { ...searched, states: WAITING.filter((state) => searched.states?.includes(state) ?? true) };
   if (!filter.states.length) throw new Error("Only scheduled and delayed messages can be run now.");
   const counts = await countMatches(name, filter, "state", say);
@@ -137,6 +137,7 @@ export async function runMatching({ name, filter: searched, say, done }) {
   ask({
     title: t`Run the matching messages of ${name} now`,
     text: `Waiting for a delay or a retry: ${messages(counts.matched)}. Pauses and rate limits still apply.`,
+    search,
     action: "Run now",
     shown: () => command("queues run-now", name, ...filterFlags(filter)),
     async run(_, progress) {

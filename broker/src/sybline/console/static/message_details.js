@@ -1,8 +1,7 @@
 // What an opened row and a job's page show of a message: first the job, and then how it is stored.
 import { bodyView } from "./body.js";
 import { h, moment, pairs, visible } from "./dom.js";
-import { explain } from "./redrive.js";
-import { labelOf } from "./scan.js";
+import { explain, labelOf } from "./scan.js";
 
 /** Return a state in a job's words. Messages without a job's name have none. */
 export const describeState = ({ job, job_state: own, state }) => (job && own) || labelOf(state);
@@ -52,13 +51,13 @@ function drawEnvelope(queue, message) {
     ["Exchange", message.destination?.exchange],
     ["Routing key", message.destination?.routing_key],
   ];
+  const facts = h("div.facts", h("span", "id ", h("code", message.id), note), h("span", buttons));
   return [
     h("dl.pairs", pairs(delivery)),
     letter && h("p", `From ${letter.queue}: ${explain(letter.reason)}. Failed attempts: ${countFailures(message)}.`),
     deaths.length > 0 && h("dl.pairs", h("div", h("dt", "Deaths"), deaths)),
     headers.length > 0 && h("p", headers.map(([key, value]) => `${key}: ${value}`).join(" · ")),
-    h("div.facts", h("span", "id ", h("code", message.id), note), h("span", buttons)),
-    ...text,
+    h("div", { "data-fixed": `${message.id} in ${queue.name}` }, facts, text),
   ];
 }
 

@@ -3,7 +3,7 @@ import { pathOfJob } from "./address.js";
 import { call, mayTry, vhostOf } from "./api.js";
 import { decode, fromBase64 } from "./body.js";
 import { ask, clusterCommand } from "./dialog.js";
-import { age, button, count, h, messages, moment, put, setText, table } from "./dom.js";
+import { age, button, count, h, isUsed, messages, moment, put, setText, table } from "./dom.js";
 import { countFailures, describeState, drawMessage } from "./message_details.js";
 import { labelOf } from "./scan.js";
 import { inWords, speaksOfJobs } from "./words.js";
@@ -61,8 +61,8 @@ const COLUMNS = {
   Group: "group wide",
   Message: "",
   State: "wide",
-  Due: "wider",
-  Priority: "n wider",
+  Due: "wider due",
+  Priority: "n wider priority",
   Age: "n",
   Failed: "n wide",
 };
@@ -119,7 +119,7 @@ function messageRows(queue, message, number, box, onChange) {
     ),
     h("td.wide", describeState(message)),
     h("td.wider.due", moment(message.ready_at_ms) || "–"),
-    h("td.n.wider", message.priority ? String(message.priority) : "–"),
+    h("td.n.wider.priority", message.priority ? String(message.priority) : "–"),
     h("td.n", age(Number(message.age_ms) / 1000)),
     h("td.n.wide", failures ? h("span.warn", String(failures)) : "0"),
   );
@@ -156,7 +156,8 @@ export const actionButtons = (queue, message, done) =>
   );
 
 /**
- * Return the `elements` of the table for a queue {name, vhost}, `append(messages)`, `clear()`, and the `shown` ones.
+ * Return the `elements` of the table for a queue {name, vhost}, `append(messages)`, `clear()`, `isInUse()`, and the
+ * `shown` ones.
  * onChange: Is called after an action.
  */
 export function messageList(queue, onChange) {
@@ -200,27 +201,29 @@ export function messageList(queue, onChange) {
   function append(found) {
     if (!shown.length) rows.replaceChildren();
     rows.append(...found.flatMap(drawRows));
-    list.classList.toggle(
-      "with-jobs",
-      shown.some(({ job, job_id: id }) => job || id),
-    );
-    list.classList.toggle(
-      "only-calls",
-      shown.every((message) => message.call),
-    );
-    list.classList.toggle(
-      "with-groups",
-      shown.some(({ group }) => group),
-    );
+    const kinds = {
+      "with-jobs": shown.some(({ job, job_id: id }) => job || id),
+      "only-calls": shown.every((message) => message.call),
+      "with-groups": shown.some(({ group }) => group),
+      "with-due": shown.some(({ ready_at_ms: ms }) => Number(ms)),
+      "with-priorities": shown.some(({ priority }) => priority),
+    };
+    for (const [kind, isSo] of Object.entries(kinds)) list.classList.toggle(kind, isSo);
     showSelection();
   }
 
   /** The old rows stay until the next ones come, so that the page does not jump. They can no longer be selected. */
   function clear() {
-    boxes.forEach((box) => box.remove());
+    boxes.forEach((box) => Object.assign(box, { checked: false, disabled: true }));
     boxes.clear();
     shown.length = 0;
     showSelection();
   }
-  return { elements: [list, bar], shown, append, clear };
+
+  /** Return whether the user points at the rows, or has selected or opened one. */
+  const isInUse = () =>
+    isUsed(list) ||
+    rows.querySelector(":checked, [aria-expanded=true]") !== null ||
+    (!getSelection().isCollapsed && rows.contains(getSelection().anchorNode));
+  return { elements: [list, bar], shown, append, clear, isInUse };
 }

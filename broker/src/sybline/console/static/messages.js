@@ -1,11 +1,12 @@
 // The section of a queue's page with its messages, which are peeked and not consumed, and its exact search.
-import { go, namedVhost } from "./address.js";
+import { go, namedVhost, parameter, setParameter } from "./address.js";
 import { call, can } from "./api.js";
-import { button, count, h, setText } from "./dom.js";
+import { button, clock, count, h, setText } from "./dom.js";
+import { follower, steadily } from "./live.js";
 import { deleteMatching, redriveMatching, runMatching } from "./matching.js";
 import { BODY_BYTES, messageList } from "./message_list.js";
 import { PLACES } from "./readers.js";
-import { parseFilter, pathOfSearch, pathOfWideSearch, scan } from "./scan.js";
+import { callWhenFree, parseFilter, pathOfSearch, pathOfWideSearch, scan, term, without } from "./scan.js";
 import { inWords, speaksOfJobs, t } from "./words.js";
 
 const PAGE = 50;
@@ -15,6 +16,7 @@ const SYNTAX = "Any text, and job:NAME id:ID group:NAME error:TEXT state:STATE s
 
 /**
  * Return the paged table of messages. `begin()` reloads the first page, and `search(text)` shows that of a search.
+ * Call `follow(state)` with each poll.
  * onChange: Is called after an action on messages, and when the user asks for a refresh.
  */
 export function messageTable(name, onChange) {
@@ -25,7 +27,8 @@ export function messageTable(name, onChange) {
     looser = h("a", "Search all queues, in any case and word by word."),
     hint = h("p.hint", { hidden: true }, "This search is exact, because it selects what you delete. ", looser),
     note = h("p", { "aria-live": "polite" }, harmless),
-    more = h("button", { type: "button", hidden: true, onclick: load }, "Show more");
+    age = h("small.age"),
+    more = h("button", { type: "button", hidden: true, onclick: () => load() }, "Show more");
   const box = h("input", {
     type: "search",
     placeholder: speaksOfJobs() ? "Any text, or tenant:NAME job:NAME error:TEXT" : "Search messages of this queue",
@@ -33,11 +36,11 @@ export function messageTable(name, onChange) {
     title: inWords(SYNTAX),
     autocomplete: "off",
     spellcheck: "false",
-    value: new URLSearchParams(location.search).get("q") ?? "",
+    value: parameter("q") ?? "",
     oninput: () => box.value || search(""),
   });
   const mayPeek = can("PeekQueue", name);
-  let request, searched, start, source;
+  let request, searched, start, source, loadedMs, isCounting;
 
   /** Return a button that does something to all messages of the search. */
   function actOnAll(label, open, kind) {
@@ -50,9 +53,10 @@ export function messageTable(name, onChange) {
         if (isCurrent(own)) setText(note, isSame ? text : "The search has changed, so nothing was done.");
         return isCurrent(own) && isSame;
       }
-      made.disabled = true;
-      await open({ name, filter: own.filter, origin: source.origin, say, done: onChange }).catch((e) => say(e.message));
-      made.disabled = false;
+      const given = { name, filter: own.filter, search: searched, origin: source.origin };
+      made.disabled = isCounting = true;
+      await open({ ...given, say, done: onChange }).catch((error) => say(error.message));
+      made.disabled = isCounting = false;
     }
     const made = button(label, onclick, kind);
     return made;
@@ -68,18 +72,23 @@ export function messageTable(name, onChange) {
     runAll.hidden = deleteAll.hidden || !source.hasDelays;
   }
 
-  /** Say what kind of queue this is: {isStream, isNewestFirst, hasDeadLetters, hasDelays, origin, failedIn}. It then loads. */
+  /** Say what kind of queue this is: {isStream, isNewestFirst, hasDeadLetters, hasDelays, origin, failedIn, failedOf}. */
   function describeSource(given) {
     const isFirst = !source;
     source = given;
-    if (isFirst) begin();
+    if (isFirst && source.failedIn && FAILED.test(box.value)) {
+      history.replaceState(null, "", pathOfFailed(box.value));
+      dispatchEvent(new Event("moved"));
+    } else if (isFirst) begin();
     showActions();
   }
+
+  const pathOfFailed = (text) => pathOfSearch(source.failedIn, without(text, ["state", "job-state"]));
 
   const isCurrent = (own) => own === request && section.isConnected;
 
   function append(found) {
-    list.append(found);
+    steadily(() => list.append(found));
     showActions();
   }
 
@@ -100,7 +109,7 @@ export function messageTable(name, onChange) {
       if (!isCurrent(own)) return false;
       append(messages);
       scanned += Number(progress.scanned);
-      setText(note, `Searching: ${count(scanned)} of ${count(Number(progress.total))} examined …`);
+      if (!progress.complete) setText(note, `Searching: ${count(scanned)} of ${count(Number(progress.total))} examined …`);
       own.page_size -= messages.length;
       return own.page_size > 0;
     });
@@ -112,11 +121,11 @@ export function messageTable(name, onChange) {
 
   async function load() {
     const own = request;
-    more.hidden = true;
+    more.disabled = true;
     const read = own.filter || own.newest_first ? find : peek,
       [isLast, text] = await read(own).catch((error) => [!shown.length, error.message]);
     if (own !== request) return;
-    more.hidden = isLast;
+    Object.assign(more, { hidden: isLast, disabled: false });
     hint.hidden = !own.filter || shown.length > 0;
     looser.href = pathOfWideSearch(searched);
     setText(note, text);
@@ -126,29 +135,48 @@ export function messageTable(name, onChange) {
     if (!mayPeek) return setText(note, t`You have no permission to peek at this queue's messages.`);
     if (!source) return showActions();
     list.clear();
-    hint.hidden = true;
-    searched = box.value;
+    [searched, loadedMs] = [box.value, Date.now()];
+    setText(age, `As of ${clock(loadedMs)}`);
     try {
-      const filter = parseFilter(box.value);
+      const failed = source.failedOf ? [term("queue", source.failedOf), "state:failed", "job-state:failed"] : [],
+        filter = parseFilter(searched, [term("queue", name), ...failed]);
       request = { name, page_size: pageSize, start, body_bytes_max: BODY_BYTES, ...(filter && { filter }) };
       if (source.isNewestFirst) request.newest_first = true;
     } catch (error) {
       request = null;
       append([]);
-      more.hidden = true;
+      more.hidden = hint.hidden = true;
       return setText(note, error.message);
     }
-    showActions();
-    load();
+    return load();
   }
 
+  /** Return whether the first page would have the same rows now. */
+  async function isUnchanged() {
+    const method = request.filter || request.newest_first ? "FindMessages" : "PeekMessages",
+      first = { ...request, page_size: pageSize, body_bytes_max: 1, cursor: undefined, after: undefined },
+      page = await callWhenFree(method, first).catch(() => null); // A reload reports the error.
+    const describe = (rows) => JSON.stringify(rows?.map(({ id, state, failures }) => [id, state, failures]));
+    return describe(page?.messages) === describe(shown);
+  }
+
+  const isBusy = () => document.querySelector("dialog") || more.disabled || isCounting || box.value !== searched;
+  const follow = follower(async () => {
+    const isHeld = () => isBusy() || shown.length > pageSize || list.isInUse();
+    if (!request || (!isHeld() && (await isUnchanged()))) return;
+    if (!isHeld()) return begin();
+    if (!isBusy()) setText(age, `As of ${clock(loadedMs)}. The queue has changed since.`);
+    return false;
+  });
+
   function search(text) {
-    if (source?.failedIn && FAILED.test(text)) return go(pathOfSearch(source.failedIn, text.replace(FAILED, "").trim()));
+    if (source?.failedIn && FAILED.test(text)) return go(pathOfFailed(text));
     box.value = text;
-    history.replaceState(null, "", pathOfSearch(name, text));
+    setParameter("q", text);
     list.clear();
     list.append([]);
     begin();
+    showActions();
   }
 
   function onsearch(event) {
@@ -159,7 +187,7 @@ export function messageTable(name, onChange) {
   const again = button("Refresh", onChange);
   const section = h(
     "section.card.table",
-    h("header.head", h("div", h("h2", t`Messages`), note), mayPeek && again),
+    h("header.head", h("div", h("h2", t`Messages`), note, age), mayPeek && again),
     mayPeek &&
       h(
         "form.tools",
@@ -186,5 +214,5 @@ export function messageTable(name, onChange) {
     }
     again.replaceWith(h("form.actions", { onsubmit }, place, h("button", { type: "submit" }, "Show")));
   }
-  return { section, begin, search, describeSource, offerSeeking, searched: () => box.value };
+  return { section, begin, follow, search, describeSource, offerSeeking, searched: () => box.value };
 }

@@ -1,7 +1,7 @@
 // The table of a queue's consumers. Those with the oldest unacked messages are first.
 import { age, count, h, rate, setText, table } from "./dom.js";
 import { update } from "./live.js";
-import { pathOfSearch, term } from "./scan.js";
+import { linkTo, narrowed, pathOfSearch } from "./scan.js";
 import { inWords, t, titled } from "./words.js";
 
 const COLUMNS = { User: "", Address: "", Member: "wide", Kind: "wider", Prefetch: "n", Unacked: "n", Oldest: "n wide" };
@@ -12,8 +12,8 @@ const ROWS_MAX = 100;
 function drawRow(consumer, { name, stream: isReader }) {
   const { username, address, member, kind, protocol, prefetch, unacked, oldest_unacked_ms: ms, session } = consumer;
   const held = count(Number(unacked)),
-    href = pathOfSearch(name, term("session", session)),
-    jobs = Number(unacked) ? h("a", { href, title: "Show its running jobs" }, held) : held;
+    link = linkTo(() => pathOfSearch(name, narrowed("session", session))),
+    jobs = Number(unacked) ? h("a", { ...link, title: "Show its running jobs" }, held) : held;
   return h(
     "tr",
     { "data-key": session },

@@ -1,9 +1,9 @@
 // The queues page: depth and rates of all queues, and which ones need attention.
 import { createQueue, createStream } from "./actions.js";
-import { go, pathOf } from "./address.js";
+import { go, parameter, pathOf, setParameter } from "./address.js";
 import { canAny, fetchData, fetchListing, noteJobs, showsAll, vhostOf } from "./api.js";
 import { sparkline } from "./chart.js";
-import { age, button, count, h, isCommand, rate, setText, short } from "./dom.js";
+import { age, button, count, filterBox, h, isCommand, rate, setText, short } from "./dom.js";
 import { jobQueueTable } from "./job_counts.js";
 import { update, watch } from "./live.js";
 
@@ -38,6 +38,7 @@ const VIEWS = [
   ["Empty", (q) => q.ready + q.leased + q.delayed + q.scheduled === 0 && !q.retained],
 ];
 
+const viewKey = (label) => label.toLowerCase().replace("need ", "");
 const signed = (n) => (n < 0 ? "−" : "+") + count(Math.abs(n));
 
 function drawRow(q) {
@@ -73,7 +74,7 @@ function drawRow(q) {
 export function queuesPage(main) {
   let sort = "ready",
     down = true,
-    view = new URLSearchParams(location.search).get("show") === "attention" ? 1 : 0;
+    view = Math.max(0, VIEWS.findIndex(([label]) => viewKey(label) === parameter("show")));
   let queues = [];
   let missing; // Number of queues that have not loaded yet.
   let matching = []; // The queues that match the filter, sorted.
@@ -86,16 +87,9 @@ export function queuesPage(main) {
     value: h("b", "–"),
     more: h("small"),
   }));
-  const filter = h("input", {
-    type: "search",
-    placeholder: "Filter queues",
-    "aria-label": "Filter queues",
-    autocomplete: "off",
-    spellcheck: "false",
-    oninput() {
-      arrange();
-      drawJobQueues();
-    },
+  const filter = filterBox("Filter queues", () => {
+    arrange();
+    drawJobQueues();
   });
   const chips = VIEWS.map(([label], i) =>
     h(
@@ -104,6 +98,7 @@ export function queuesPage(main) {
         type: "button",
         onclick: () => {
           view = i;
+          setParameter("show", i > 0 && viewKey(label));
           arrange();
         },
       },
@@ -139,7 +134,8 @@ export function queuesPage(main) {
     mostJobQueues += STEP;
     drawJobQueues();
   });
-  const jobs = jobQueueTable(moreJobs),
+  const noJobs = h("p.none"),
+    jobs = jobQueueTable([noJobs, moreJobs]),
     search = h("label.search", filter, h("kbd", "/")),
     folded = h("details.broker", { hidden: true }, h("summary", "All queues, with their rates and messages"));
   const parts = [
@@ -185,6 +181,7 @@ export function queuesPage(main) {
       sums = Object.fromEntries(["waiting", "scheduled", "running", "retrying", "failed"].map(sum));
     const named = found.filter((q) => q.name.toLowerCase().includes(filter.value.toLowerCase()));
     named.sort((a, b) => b.jobs.waiting - a.jobs.waiting || b.jobs.failed - a.jobs.failed);
+    setText(noJobs, named.length ? "" : "No job queue matches.");
     moreJobs.hidden = named.length <= mostJobQueues;
     const lacksFailed = found.some((q) => q.jobs.failed === null);
     jobs.draw({ jobs: sums, lacks_failed: lacksFailed }, named.slice(0, mostJobQueues));
@@ -261,8 +258,7 @@ export function queuesPage(main) {
     if (!isTyping && !isCommand(event)) return;
     if (isTyping && event.key === "Escape") {
       filter.value = "";
-      arrange();
-      drawJobQueues();
+      filter.dispatchEvent(new Event("input"));
       filter.blur();
     }
     const by = { ArrowDown: 1, ArrowUp: -1, ...(!isTyping && { j: 1, k: -1 }) }[event.key];

@@ -3,21 +3,11 @@ import { namedVhost } from "./address.js";
 import { call } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { count, messages } from "./dom.js";
-import { filterFlags, scan, withTotal } from "./scan.js";
+import { filterFlags, REASONS, scan, withTotal } from "./scan.js";
 import { speaksOfJobs, t } from "./words.js";
 
 const STEP = 1000;
 const JOB_FILTER = ["job", "job_id", "group", "error", "since_ms", "until_ms"]; // That of `sybline jobs`.
-
-export const REASONS = {
-  delivery_limit: "reached max attempts",
-  discarded: "rejected by a consumer",
-  expired: "expired",
-  overflow: "dropped from a full queue",
-};
-
-/** Say in words why a message is in a dead-letter queue. */
-export const explain = (reason) => REASONS[reason] ?? (reason || "published here");
 
 /** Return how many messages a redrive can move at most. Behind an exchange, a queue may have other messages too. */
 export const countRedrivable = ({ origin, ready, dead_letters: letters }) =>
@@ -56,11 +46,10 @@ async function moveMatching(request, add, vhost) {
 /**
  * Open the dialog for a queue with dead letters. `done` is called after messages moved.
  * origin: the queue that they came from; "" if it is deleted, and null if they came through an exchange.
- * filter, cursor: If `total` counts the matches of a search, its filter and the first cursor of that count.
+ * filter, search, cursor: If `total` counts matches, their filter, its text, and the first cursor of that count.
  * describeRest(say): Returns a sentence on the matches that are left afterwards.
  */
-export function redriveDialog({ queue, origin, total, done, filter, cursor, describeRest, vhost = namedVhost() }) {
-  let moved = 0; // Also by an attempt that has failed, so that the next one moves only the rest.
+export function redriveDialog({ queue, origin, total, done, filter, search, cursor, describeRest, vhost = namedVhost() }) {
   const [where, hint] = describeTarget(origin);
   const filterOf = (reason) => filter ?? (reason ? { reason } : null);
   const isForJobs = speaksOfJobs() && Boolean(origin),
@@ -78,6 +67,7 @@ export function redriveDialog({ queue, origin, total, done, filter, cursor, desc
   ask({
     title: isForJobs ? `Retry failed jobs of ${origin}` : t`Redrive dead letters ${where}`,
     text: t`${what}. They are appended to the target queue as new messages.`,
+    search,
     fields: [
       {
         name: "count",
@@ -100,11 +90,12 @@ export function redriveDialog({ queue, origin, total, done, filter, cursor, desc
     action: t`Redrive`,
     shown: describeCommand,
     async run({ count: wanted, target, reason }, say) {
+      let moved = 0;
       function add(more) {
         moved += more;
         return say(t`${count(moved)} of ${count(Number(wanted))} moved …`);
       }
-      const request = { name: queue, count: Number(wanted) - moved, target };
+      const request = { name: queue, count: Number(wanted), target };
       const steps = filterOf(reason)
         ? moveMatching({ ...request, filter: filterOf(reason), cursor }, add, vhost)
         : moveOldest(request, add, vhost);

@@ -1,8 +1,8 @@
 // Message filters as the search box writes them, and the calls that scan a queue with one.
-import { link } from "./address.js";
+import { link, parameter } from "./address.js";
 import { call } from "./api.js";
 import { messages } from "./dom.js";
-import { inWords } from "./words.js";
+import { inJobWords, inWords } from "./words.js";
 
 const RETRIES_MAX = 20; // For a member that runs its maximum of scans.
 const RETRY_MS = 500;
@@ -17,7 +17,7 @@ const FIELDS = {
   session: "session",
   "job-state": "job_state",
 };
-const TIMES = ["since", "until"];
+export const TIMES = ["since", "until"];
 const UNITS_MS = { s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
 const SYNONYMS = { task: "job", actor: "job", tenant: "group" };
 const STATE_NAMES = { unacked: "leased", parked: "waiting" }; // The API has other names for these than the manual.
@@ -28,6 +28,12 @@ export const PHASES = {
   retrying: [],
   failed: [],
   done: [],
+};
+export const REASONS = {
+  delivery_limit: "reached max attempts",
+  discarded: "rejected by a consumer",
+  expired: "expired",
+  overflow: "dropped from a full queue",
 };
 export const KEYS = [...Object.keys(FIELDS), ...TIMES, "state", "header", "queue"];
 const KEY = [...KEYS, ...Object.keys(SYNONYMS)].join("|");
@@ -40,6 +46,12 @@ const toState = (label) => `MESSAGE_STATE_${(STATE_NAMES[label] ?? label).toUppe
 
 /** Return a state of the API as the manual calls it. */
 export const labelOf = (state) => STATES.find((label) => toState(label) === state);
+
+/** Say in words why a message is in a dead-letter queue. */
+export const explain = (reason) => REASONS[reason] ?? (reason || "published here");
+
+const toReason = (text) =>
+  Object.keys(REASONS).find((reason) => [REASONS[reason], inJobWords(REASONS[reason])].includes(text)) ?? text;
 
 /** Return a value as the search box takes it. */
 export const quote = (value) => (/^[^\s"\\\p{C}]+$/u.test(value) ? value : JSON.stringify(value));
@@ -82,8 +94,21 @@ export function splitSearch(search) {
   return { terms, text: unquote(text), words, doubtfulKey: text && spaced?.[1] };
 }
 
-/** Return a search without its conditions on time. */
-export const withoutTimes = (search) => search.replaceAll(TERM, (whole, key) => (TIMES.includes(key) ? "" : whole));
+/** Return a search without its conditions on these keys. */
+export const without = (search, keys) =>
+  search.replaceAll(TERM, (whole, key) => (keys.includes(keyOf(key)) ? "" : whole)).trim();
+
+/** Return the search of the address bar with one more condition, which replaces any other on the same subject. */
+export function narrowed(key, value) {
+  const rest = without(parameter("q") ?? "", key.endsWith("state") ? ["job-state", "state"] : [keyOf(key)]);
+  return [rest, value && term(key, value)].filter(Boolean).join(" ");
+}
+
+/** Return the attributes of a link whose address depends on the search, which may change after the link was drawn. */
+export function linkTo(path) {
+  const onclick = ({ currentTarget }) => void (currentTarget.href = path());
+  return { href: path(), onclick, onpointerdown: onclick };
+}
 
 function toStates(value) {
   if (STATES.includes(value)) return [toState(value)];
@@ -112,6 +137,13 @@ export const choosesQueues = ([key, value]) =>
 export const holdsFailures = ({ origin, dead_letters: letters, ready, retained }) =>
   retained === undefined && (origin !== null || (letters > 0 && letters >= ready));
 
+/** Return whether the first message of a queue is a job. */
+export const beginsWithJob = async (name, vhost) =>
+  Boolean((await call("Queues/PeekMessages", { name, page_size: 1, body_bytes_max: 1 }, vhost)).messages[0]?.job);
+
+/** Return whether a listed queue may have the failed jobs of a queue that was deleted. */
+export const mayBeLeftOver = ({ name, origin, failed_of: source }) => !source && (origin === "" || name.endsWith(".XQ"));
+
 /** Return the MessageFilter for these terms. */
 export function toFilter(terms) {
   const filter = {};
@@ -122,7 +154,7 @@ export function toFilter(terms) {
   for (const [key, value] of terms) {
     const at = value.indexOf("=");
     if (choosesQueues([key, value])) throw new Error(`${term(key, value)} works only in the search at the top.`);
-    if (key in FIELDS) set(filter, FIELDS[key], value);
+    if (key in FIELDS) set(filter, FIELDS[key], key === "reason" ? toReason(value) : value);
     else if (TIMES.includes(key)) set(filter, `${key}_ms`, toTime(value));
     else if (key === "state" && value === "retrying") set(filter, "job_state", value);
     else if (key === "state") (filter.states ??= []).push(...toStates(value));
@@ -133,10 +165,16 @@ export function toFilter(terms) {
   return filter;
 }
 
-/** Return the MessageFilter that an exact search means, or null if it has no condition. Other words are one text. */
-export function parseFilter(search) {
+/**
+ * Return the MessageFilter that an exact search means, or null if it has no condition. Other words are one text.
+ * implied: Terms that all messages of the queue meet.
+ */
+export function parseFilter(search, implied) {
   const { terms, text, doubtfulKey } = splitSearch(search),
-    filter = { ...toFilter(terms), ...(text && { contains: text }) };
+    own = terms
+      .filter((each) => !implied.includes(term(...each)))
+      .map(([key, value]) => [key === "state" && value === "failed" ? "job-state" : key, value]),
+    filter = { ...toFilter(own), ...(text && { contains: text }) };
   if (doubtfulKey) throw new Error(`Put the text in quotes, or remove the space after ${doubtfulKey}: for a key.`);
   return Object.keys(filter).length ? filter : null;
 }

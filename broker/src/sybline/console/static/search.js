@@ -1,7 +1,7 @@
 // The page that searches all queues. It forgives what a person leaves out, so it changes only rows that it shows.
 import { go, namedVhost } from "./address.js";
 import { fetchListing, loadVerdicts, mayTry, vhostOf } from "./api.js";
-import { button, count, h, put, setText } from "./dom.js";
+import { button, clock, count, h, put, setText } from "./dom.js";
 import { historySearch } from "./job_runs.js";
 import { BODY_BYTES, messageList } from "./message_list.js";
 import {
@@ -16,7 +16,8 @@ import {
   term,
   timeTerm,
   toFilter,
-  withoutTimes,
+  TIMES,
+  without,
 } from "./scan.js";
 import { speakOfJobs, t } from "./words.js";
 
@@ -30,6 +31,7 @@ const countQueues = (searches) => new Set(searches.map(({ queue }) => queue)).si
 const queuesText = (n) => `${count(n)} ${n === 1 ? "queue" : "queues"}`;
 const sizeOf = ({ ready, leased, delayed, scheduled, retained = 0 }) => ready + leased + delayed + scheduled + retained;
 const isSame = (one, other) => one.toLowerCase() === other.toLowerCase();
+const isOf = (name, queue) => [queue.name, queue.failed_of, queue.origin].some((own) => own && isSame(name, own));
 const hasFailed = ({ origin }, { dead_letter: letter }) =>
   origin !== null || ["discarded", "delivery_limit"].includes(letter?.reason);
 
@@ -53,7 +55,7 @@ function planSearch(search) {
   const outcomes = states.filter((state) => ["failed", "done"].includes(state)),
     isOfMessages = own.some(([key]) => ["state", "job-state", "header", "reason", "session"].includes(key));
   if (outcomes.length && states.length > 1) throw new Error(`state:${outcomes[0]} cannot be combined with another state.`);
-  const isNamed = (queue) => !names.length || names.some((name) => isSame(name, queue.name));
+  const isNamed = (queue) => !names.length || names.some((name) => isOf(name, queue));
   return {
     terms: own,
     words,
@@ -164,7 +166,7 @@ function timeForm(search, filter) {
   function onsubmit(event) {
     event.preventDefault();
     const times = inputs.flatMap(({ name, value }) => (value ? timeTerm(name, Date.parse(value)) : []));
-    go(pathOfWideSearch([withoutTimes(search), ...times].join(" ").trim()));
+    go(pathOfWideSearch([without(search, TIMES), ...times].join(" ").trim()));
   }
   const [since, until] = inputs;
   return h("form.tools.times", { onsubmit }, h("label", "Since", since), h("label", "Until", until), h("button", "Apply"));
@@ -173,7 +175,7 @@ function timeForm(search, filter) {
 /** Say why a search that covers `queues` may have found nothing. */
 function explainNothing({ words, names, filter }, queues) {
   const unknown = words.map((word) => word.match(/^[a-z][a-z_-]*:(?!\/)/)?.[0]).find(Boolean),
-    empty = names.find((name) => !queues.some((queue) => isSame(name, queue.name)));
+    empty = names.find((name) => !queues.some((queue) => isOf(name, queue)));
   return [
     empty && `There is no queue ${empty} with such messages.`,
     unknown && `${unknown} is no key, so it was searched as text. The keys are ${KEYS.join(", ")}.`,
@@ -188,13 +190,14 @@ export function searchPage(main) {
     note = h("p.soft", { role: "status" }, "Searching …"),
     problems = h("p.soft"),
     results = h("div"),
+    age = h("small.age"),
     onward = button("Search on", run, "primary");
   let plan,
     queues,
     searches,
     isRunning = false;
   onward.hidden = true;
-  main.append(h("header.head", h("h1", "Search"), onward), note, problems, results);
+  main.append(h("header.head", h("div", h("h1", "Search"), age), onward), note, problems, results);
 
   function report() {
     const open = countQueues(searches.filter((each) => each.isOpen())),
@@ -239,6 +242,7 @@ export function searchPage(main) {
   async function begin() {
     if (!text) return setText(note, "Type the name, id, group, arguments or error of a job into the box above.");
     plan = planSearch(text);
+    setText(age, `As of ${clock(Date.now())}. Search again for later changes.`);
     note.before(timeForm(text, plan.filter));
     queues = (await listFilledQueues()).filter((queue) => plan.covers(queue) || plan.coversHistory(queue));
     if (results.isConnected) speakOfJobs(queues.length > 0 && queues.every((queue) => queue.jobs || queue.failed_of));

@@ -2,8 +2,7 @@
 import { go, namedPage } from "./address.js";
 import { call, mayTry } from "./api.js";
 import { h, icon, put } from "./dom.js";
-import { REASONS } from "./redrive.js";
-import { keyOf, pathOfWideSearch, PHASES, STATES, term } from "./scan.js";
+import { keyOf, pathOfWideSearch, PHASES, REASONS, STATES, term } from "./scan.js";
 import { listFilledQueues } from "./search.js";
 
 const SHOWN = 8;
