@@ -100,6 +100,9 @@ SCHEDULE_NAME_BYTES_MAX: Final = 255  # The longest name of a schedule.
 SCHEDULE_EARLY_MS_MAX: Final = 1_000  # An occurrence that is due later than this from now is rejected.
 SCHEDULE_LATE_MS_MAX: Final = 60_000  # A schedule is overdue this long after its next time.
 SCHEDULE_CLAIM_MS: Final = 20_000  # A claim on an occurrence expires this long after its scheduler's last publish.
+EXTRA_RUN_WAIT_MS: Final = 20_000  # An extra run of a schedule expires unless a scheduler claims it within this time.
+EXTRA_RUN_MS_MAX: Final = 60_000  # A claimed extra run expires this long after its request.
+EXTRA_RUNS_MAX: Final = 100  # The most extra runs of one queue that wait for a scheduler.
 ENDED_SCHEDULE_KEPT_MS: Final = 86_400_000  # A schedule without a next time is kept for at least this long.
 
 # --- Finding messages ---

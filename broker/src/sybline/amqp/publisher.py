@@ -36,7 +36,7 @@ from sybline.delivery.in_flight import LARGE_BYTES, MemoryHolder, Reservation
 from sybline.delivery.publish_batch import ApplyCostBudget, build_batch
 from sybline.delivery.vhost_turns import WINDOW_BYTES, WINDOW_MESSAGES
 from sybline.errors import NotApplied, PublishBlocked, SyblineError
-from sybline.jobs.schedule_headers import CLAIM_DENIED, ScheduleState
+from sybline.jobs.schedule_headers import CLAIM_DENIED, read_denial
 from sybline.service.error_mapping import rejection_error
 from sybline.service.header_sets import read_properties
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, EnqueueMigrated, EnqueueNumbered, EnqueueRun
@@ -341,7 +341,7 @@ class AmqpPublisher:
             origin.confirm(message.tag)
         elif rejected.reason is Reason.CLAIM_DENIED:  # It is routine, and a channel's error would have no fields.
             if origin.is_open:
-                fields = encode_table(dict(zip(ScheduleState._fields, rejected.values, strict=True)))
+                fields = encode_table(read_denial(rejected.values))
                 self._send_basic_return(message, CLAIM_DENIED, join_properties({"headers": fields}))
             origin.confirm(message.tag)
         elif rejected.reason is Reason.SKIPPED or (message.tag and _is_nacked(rejected)):

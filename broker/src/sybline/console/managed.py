@@ -25,6 +25,7 @@ _OF_USERS: Final = (
     "DeleteUser",
     "AssignRole",
     "UnassignRole",
+    "ChangeRoles",
     "SetUserTags",
     "SetIdentities",
     "SetPermissions",

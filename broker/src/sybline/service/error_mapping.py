@@ -25,7 +25,7 @@ from sybline.errors import (
 from sybline.jobs.schedule_headers import (
     CLUSTER_TIME_TEXT,
     LAST_RUN_TEXT,
-    ScheduleState,
+    read_denial,
 )
 from sybline.membership.configuration import ChangeReason, ChangeRejected
 from sybline.service.errors import CallError, TrustedText, call_error, escape, no_leader, no_session
@@ -353,7 +353,7 @@ def _wrong_time_mapper(field: str, template: str) -> _Mapper:
 
 def _claim_denied_error(rejected: Rejected) -> CallError:
     text = "the claim on the schedule {} is denied; the error's metadata has the schedule's state"
-    fields = dict(zip(ScheduleState._fields, rejected.values, strict=True))
+    fields = read_denial(rejected.values)
     return call_error("FAILED_PRECONDITION", text, rejected.subject, reason=rejected.reason.name, metadata=fields)
 
 

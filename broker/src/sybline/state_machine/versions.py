@@ -157,6 +157,9 @@ SECONDS_AFTER_DOWNTIME: Final = 12  # No message shares its second of log time w
 TABLE_SHARES: Final = 12  # Each table that grows with the rate of calls has a share of the memory (Z-9).
 FOLLOW_UPS_EXCEED_LIMITS: Final = 12  # A job's follow-up may enter a full queue that is being consumed (T-17).
 UNROUTABLE_DELAYS: Final = 12  # Except over AMQP, a delayed exchange rejects a message that has no route yet.
+EXTRA_RUNS: Final = 12  # A periodic job can get an extra run, which has a record of its own (F-25).
+OWN_PASSWORDS: Final = 12  # A user without an owner may change its own password, unless a role denies that.
+CHANGES_OF_ROLES: Final = 12  # One command assigns and unassigns several roles.
 LOG_GAPS: Final = 12  # A recovery marks the gaps in the log, and the replay keeps the messages in doubt (C-12).
 
 

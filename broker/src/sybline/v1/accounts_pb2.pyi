@@ -314,6 +314,22 @@ class UnassignRoleResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class ChangeRolesRequest(_message.Message):
+    __slots__ = ("username", "assign", "unassign")
+    USERNAME_FIELD_NUMBER: _ClassVar[int]
+    ASSIGN_FIELD_NUMBER: _ClassVar[int]
+    UNASSIGN_FIELD_NUMBER: _ClassVar[int]
+    username: str
+    assign: _containers.RepeatedScalarFieldContainer[str]
+    unassign: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, username: _Optional[str] = ..., assign: _Optional[_Iterable[str]] = ..., unassign: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ChangeRolesResponse(_message.Message):
+    __slots__ = ("roles",)
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, roles: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class SetUserTagsRequest(_message.Message):
     __slots__ = ("username", "tags")
     USERNAME_FIELD_NUMBER: _ClassVar[int]

@@ -46,6 +46,10 @@ class AccountsStub:
                 '/sybline.v1.Accounts/UnassignRole',
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleResponse.FromString)
+        self.ChangeRoles = channel.unary_unary(
+                '/sybline.v1.Accounts/ChangeRoles',
+                request_serializer=sybline_dot_v1_dot_accounts__pb2.ChangeRolesRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_accounts__pb2.ChangeRolesResponse.FromString)
         self.SetUserTags = channel.unary_unary(
                 '/sybline.v1.Accounts/SetUserTags',
                 request_serializer=sybline_dot_v1_dot_accounts__pb2.SetUserTagsRequest.SerializeToString,
@@ -158,6 +162,14 @@ class AccountsServicer:
 
     def UnassignRole(self, request, context):
         """Removes a role from a user. Requires UnassignRole; only a user with the role ROOT can remove ROOT.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeRoles(self, request, context):
+        """Assigns and unassigns several roles of a user, all or none. Requires AssignRole, and what UnassignRole requires for
+        each role that the user loses.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -311,6 +323,11 @@ def add_AccountsServicer_to_server(servicer, server):
                     servicer.UnassignRole,
                     request_deserializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_accounts__pb2.UnassignRoleResponse.SerializeToString,
+            ),
+            'ChangeRoles': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeRoles,
+                    request_deserializer=sybline_dot_v1_dot_accounts__pb2.ChangeRolesRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_accounts__pb2.ChangeRolesResponse.SerializeToString,
             ),
             'SetUserTags': grpc.unary_unary_rpc_method_handler(
                     servicer.SetUserTags,
@@ -591,6 +608,32 @@ class Accounts:
             '/sybline.v1.Accounts/UnassignRole',
             sybline_dot_v1_dot_accounts__pb2.UnassignRoleRequest.SerializeToString,
             sybline_dot_v1_dot_accounts__pb2.UnassignRoleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ChangeRoles(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Accounts/ChangeRoles',
+            sybline_dot_v1_dot_accounts__pb2.ChangeRolesRequest.SerializeToString,
+            sybline_dot_v1_dot_accounts__pb2.ChangeRolesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -139,17 +139,20 @@ class DatabaseEntries(DatabaseScheduler, Scheduler):  # type: ignore[misc]  # th
         with patches.DEFAULT_NOW.applied(entry, lambda: now.astimezone(zone or UTC).replace(tzinfo=zone)):
             return super().is_due(entry)
 
-    def apply_occurrence(self, entry: Any, ran_ms: int) -> None:
+    def send_entry(self, entry: Any) -> None:
         # tenant-schemas-celery pins such an entry to the public schema at a reload, which each new scheduler causes.
         if entry.name.endswith("@__all_tenants_only__"):
             entry.options["headers"].pop("_schema_name", None)
+        super().send_entry(entry)
+
+    def apply_occurrence(self, entry: Any, ran_ms: int) -> None:
         self.__is_sending = True
         try:
             self.reserve(entry)
             if hasattr(entry, "model"):
                 ran_ms += SOLAR_MARGIN_MS if isinstance(self.times_of(entry), Solar) else 0
                 entry.model.last_run_at = to_datetime(ran_ms).replace(tzinfo=None if _stores_naive_utc() else UTC)
-            self.apply_entry(entry, producer=self.producer)
+            self.send_entry(entry)
         finally:
             self.__is_sending = False
             self._dirty.discard(entry.name)

@@ -29,6 +29,7 @@ class Record:
         self.since_ms: int = scheduler.cluster_clock.now_ms()  # When this scheduler got the entry.
         self.last_ms = 0  # What was sent stays sent, even if the broker has forgotten it.
         self.route: dict[str, Any] = {}
+        self.requested: list[str] = []  # `REQUESTED_FIELD` of the latest denial.
         self._outcome: dict[str, Any] | None = None  # The headers that end a claim, until they are confirmed.
 
     def learn(self, state: ScheduleState) -> None:
@@ -117,4 +118,5 @@ class Record:
             publish_confirmed(producer.channel, send)
         finally:
             handlers.discard(on_return)
+        self.requested = str(fields.get(names.REQUESTED_FIELD, "")).split()
         return ScheduleState(*(int(fields[each]) for each in ScheduleState._fields)) if fields else None

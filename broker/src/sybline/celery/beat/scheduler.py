@@ -16,6 +16,7 @@ from sybline.celery.application.senders.batches import open_batch
 from sybline.celery.application.senders.sending import has_setup
 from sybline.celery.beat import sending
 from sybline.celery.beat.clock import ClusterClock
+from sybline.celery.beat.extra_runs import ExtraRuns
 from sybline.celery.beat.record import Record
 from sybline.celery.beat.runner import RETRY_S, EntryRunner
 from sybline.celery.beat.timetables import Timetable, timetable_of
@@ -58,6 +59,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
         patches.check("beat")
         self.cluster_clock = ClusterClock(clock or SystemClock())
         self.claimant, self.entry_runners = uuid(), dict[str, EntryRunner]()
+        self.__extra_runs = ExtraRuns(self)
         self.has_ticked = False  # A subclass may have a loop of its own instead.
         self.__is_closed = self.__is_in_tick = False
 
@@ -114,6 +116,10 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
     def apply_occurrence(self, entry: Any, ran_ms: int) -> None:
         """Do what Celery's `tick` does with a due entry."""
         self.reserve(entry)
+        self.send_entry(entry)
+
+    def send_entry(self, entry: Any) -> None:
+        """Send the tasks of an entry, and leave its last run as it is."""
         self.apply_entry(entry, producer=self.producer)
 
     def on_confirmed(self, entry: Any, *, is_enqueued: bool) -> None:
@@ -139,6 +145,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # celery is not checked
             due = self._list_due()
         if not all(each.attempt() for each in _share_work(due)):
             return RETRY_S[0]
+        self.__extra_runs.send_requested()
         if self.load_more_entries():  # They come before other idle work, because one may have missed a run.
             return 0.0
         if not all(each.attempt() for each in self._idle_work()):

@@ -1,12 +1,13 @@
-"""`sybline schedules …`: lists, pauses and forgets the periodic jobs that schedulers send."""
+"""`sybline schedules …`: lists, pauses, runs and forgets the periodic jobs that schedulers send."""
 
+import asyncio
 from argparse import Namespace
 from datetime import UTC, datetime
 from typing import Final
 
 from sybline.cli.command_groups import CommandGroup, argument
 from sybline.cli.commands.removals import delete_if_exists, describe_current_vhost
-from sybline.cli.member_client import MemberClient
+from sybline.cli.member_client import PAUSE_S, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table
 from sybline.client.listing import list_all
 from sybline.util.text import escape_controls
@@ -16,11 +17,13 @@ SCHEDULES: Final = CommandGroup("""\
 examples:
   sybline schedules list                      show the status and the next run of each periodic job
   sybline schedules pause reports nightly     skip the runs of nightly in the queue reports
+  sybline schedules run-now reports nightly   send one extra run, and wait until it is in the queue
   sybline schedules forget reports nightly    after it was removed from the code
 
 Schedulers such as Celery's beat create the schedules. More: docs/periodic-jobs.md
 """)
 _NAMES: Final = argument("name", metavar="QUEUE"), argument("schedule", metavar="SCHEDULE")
+_LAST_POLL_S: Final = 1.0  # This much of the timeout is left for it.
 _HEAD: Final = ("QUEUE", "SCHEDULE", "LAST SENT", "NEXT RUN", "RUNS", "SKIPPED", "GAPS", "STATUS")
 
 
@@ -72,6 +75,21 @@ async def _configure(client: MemberClient, arguments: Namespace, result: str, *,
     request = pb.ConfigureScheduleRequest(name=arguments.name, schedule=arguments.schedule, paused=paused)
     response = await client.call_with_retries("Queues.ConfigureSchedule", request)
     return CommandResult(response, escape_controls(f"schedule {request.schedule} {result}"))
+
+
+@SCHEDULES.command("run-now", "have a scheduler send one extra run of a periodic job", *_NAMES)
+async def _run_now(client: MemberClient, arguments: Namespace) -> CommandResult:
+    request = pb.RunScheduleRequest(name=arguments.name, schedule=arguments.schedule)
+    response = await client.call_at_most_once("Queues.RunSchedule", request)
+    request.due_at_ms = response.due_at_ms
+    while response.status == "waiting" and client.remaining_s > _LAST_POLL_S:
+        await asyncio.sleep(PAUSE_S)
+        try:
+            response = await client.call_with_retries("Queues.RunSchedule", request)
+        except CommandFailed as error:
+            raise CommandFailed(f"the extra run was requested, but its outcome is unknown: {error}") from error
+    text = escape_controls(f"schedule {request.schedule}: {response.text}")
+    return CommandResult(response, text, 0 if response.status == "sent" else 1)
 
 
 @SCHEDULES.command("forget", "delete the record of a periodic job that no scheduler sends any more", *_NAMES)

@@ -15,6 +15,7 @@ from sybline.state_machine.commands import (
     BootstrapAdmin,
     Caller,
     ChangePassword,
+    ChangeRoles,
     CreateRole,
     CreateUser,
     DeleteRole,
@@ -350,6 +351,31 @@ def decide_unassign_role(state: State, meta: Meta, command: UnassignRole) -> Dec
     def change() -> AnyReply:
         accounts.unassign_role(user, role, vhost, state.version)
         _record_operation(state, command.caller, operation)
+        return Done()
+
+    return change
+
+
+def decide_change_roles(state: State, meta: Meta, command: ChangeRoles) -> Decision:
+    """Handle ChangeRoles. Every step is checked before the first one, which may take the caller's own permissions."""
+    caller, name = command.caller, command.username
+    if (rejected := authorise(state, caller, Action.ASSIGN_ROLE, ())) is not None:
+        return rejected
+    if (user := state.accounts.user(name)) is None:
+        return Rejected(Reason.USER_NOT_FOUND, name)
+    held = user.roles_in(caller.vhost)
+    added, removed = dict.fromkeys(command.assign), [each for each in held if each in command.unassign]
+    steps = [decide_assign_role(state, meta, AssignRole(caller, name, each)) for each in added]
+    steps += [decide_unassign_role(state, meta, UnassignRole(caller, name, each)) for each in removed]
+    if (rejected := next((each for each in steps if isinstance(each, Rejected)), None)) is not None:
+        return rejected
+    if len({*held, *added}) - len(removed) > limits.ROLES_PER_USER_MAX:
+        return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
+
+    def change() -> AnyReply:
+        for step in steps:
+            if callable(step):
+                step()
         return Done()
 
     return change

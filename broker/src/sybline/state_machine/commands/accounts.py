@@ -126,6 +126,16 @@ class UnassignRole(Command, frozen=True, tag=39):
     since = 1
 
 
+class ChangeRoles(Command, frozen=True, tag=54):
+    """Assign and unassign roles of a user, all or none."""
+
+    caller: Caller
+    username: str
+    assign: tuple[str, ...]
+    unassign: tuple[str, ...]
+    since = versions.CHANGES_OF_ROLES
+
+
 class SetUserTags(Command, frozen=True, tag=45):
     caller: Caller
     username: str
@@ -209,6 +219,7 @@ AccountCommand: TypeAlias = (
     | DeleteRole
     | AssignRole
     | UnassignRole
+    | ChangeRoles
     | SetUserTags
     | SetPermissions
     | SetTopicPermissions

@@ -14,6 +14,7 @@ from sybline.state_machine.declared.stored_options import (
 )
 from sybline.state_machine.versions import (
     CHANGED_JOBS,
+    EXTRA_RUNS,
     GROUP_LIMITS,
     JOB_DEFAULTS,
     JOB_ENDINGS,
@@ -237,6 +238,16 @@ class ChangeSchedule(Command, frozen=True, tag=220):
     since = SCHEDULES
 
 
+class RunSchedule(Command, frozen=True, tag=221):
+    """Ask the schedulers for one extra run of a periodic job (F-25)."""
+
+    caller: Caller
+    queue: str
+    name: str
+    idempotency_key: str
+    since = EXTRA_RUNS
+
+
 class SetQueueOwner(Command, frozen=True, tag=24):
     """Set the owner of a queue. An owner with an empty name removes it (M-1)."""
 
@@ -285,6 +296,7 @@ QueueCommand: TypeAlias = (
     | ChangeQueue
     | ChangeGroups
     | ChangeSchedule
+    | RunSchedule
     | SetQueueOwner
     | DeleteOwnedQueue
     | RouteDeadLetters

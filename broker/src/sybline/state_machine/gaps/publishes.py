@@ -125,6 +125,7 @@ class _Publish:
         for name, stored in product(set(chain.from_iterable(self._list_queues())), command.headers.sets):
             if (sent := read_occurrence(stored, with_claims=True)) is not None:
                 row = schedules.find(self._vhost.queues[name], sent.name) if name in self._vhost.queues else None
+                row = row.extra if row is not None and sent.is_extra else row
                 if not sent.due_ms or (row is not None and sent.due_ms <= row.due_ms and not row.accepts(sent, now_ms)):
                     yield name, stored
 

@@ -12,6 +12,7 @@ from sybline.jobs.schedule_headers import (
     CLAIM_HEADER,
     CLOCK_HEADER,
     DUE_HEADER,
+    EXTRA_HEADER,
     JOB_HEADER,
     LAST_RUN_HEADER,
     NEXT_HEADER,
@@ -50,6 +51,7 @@ class Occurrence(NamedTuple):
     outcome: str = ""
     part: int = 0
     job: str = ""
+    is_extra: bool = False
 
 
 def has_keys_or_schedules(sets: Iterable[bytes]) -> bool:
@@ -106,7 +108,10 @@ def _add_claim(sent: Occurrence, find: Callable[[str], object]) -> Occurrence:
     if not _PART.fullmatch(part := as_text(find(PART_HEADER)) or "0"):
         raise ValueError(f"invalid header {PART_HEADER}: it must be a whole number of up to nine digits")
     job = cut_to_bytes(as_text(find(JOB_HEADER) or find(CELERY.name)), limits.SCHEDULE_NAME_BYTES_MAX)
-    return sent._replace(scheduler=scheduler, claim_ms=claim_ms, outcome=outcome, part=int(part), job=job)
+    is_extra = as_text(find(EXTRA_HEADER)) == "1"  # No value is invalid, because earlier versions accepted any.
+    return sent._replace(
+        scheduler=scheduler, claim_ms=claim_ms, outcome=outcome, part=int(part), job=job, is_extra=is_extra
+    )
 
 
 def _read_time(find: Callable[[str], object], name: str, default: str = "0") -> int:

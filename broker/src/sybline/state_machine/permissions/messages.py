@@ -53,7 +53,15 @@ class PerformAction(Struct, gc=False):
             rejected = who.check(action, name, required_permissions(action, name, is_first=False) if number else None)
             if rejected and not _may_use_reply_queue(who, action, name):
                 return rejected
-        return None if names else forbidden(action, "")
+        return None if names or _may_change_own_password(who, action) else forbidden(action, "")
+
+
+def _may_change_own_password(who: Subject, action: Action) -> bool:
+    """That needs no role, but the old password. The user of a token has none, and an owner would undo the change."""
+    if action != Action.CHANGE_PASSWORD or who.state.version < versions.OWN_PASSWORDS:
+        return False
+    has_own = who.state.accounts.user(who.user.name) is not None and who.user.name not in who.state.ownership.users
+    return has_own and who.grants.grant_unless_denied(action) is not None
 
 
 class Consume(Struct, gc=False):

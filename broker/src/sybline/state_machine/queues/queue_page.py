@@ -23,7 +23,7 @@ from sybline.state_machine.queues.structures.lanes import LanesPages
 from sybline.state_machine.queues.structures.orphan import Orphan
 from sybline.state_machine.queues.structures.parking import ParkingPages
 from sybline.state_machine.queues.structures.runs import RunsPages
-from sybline.state_machine.queues.structures.schedule_table import decode_rows, new_table
+from sybline.state_machine.queues.structures.schedule_table import ScheduleTable, decode_rows
 from sybline.state_machine.queues.structures.subscribers import Subscribers, SubscribersPage
 from sybline.state_machine.queues.structures.suspects import Suspects
 from sybline.state_machine.queues.structures.throttle import Throttle
@@ -269,7 +269,7 @@ class PagedQueue(Queue):
             for table, pages in zip(self.suspects.tables, saved.suspects, strict=False):
                 table.load_pages(pages, reader)
         if saved.schedules:
-            self.schedules = new_table()
+            self.schedules = ScheduleTable()
             self.schedules.load(saved.schedules, reader, decode_rows)
         if saved.marked:
             self.ensure_attribute_tables().load_pages(saved.marked, reader)

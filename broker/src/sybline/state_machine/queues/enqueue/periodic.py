@@ -1,11 +1,11 @@
 """Stores each occurrence of a periodic job once (F-25), and lets one scheduler claim it first (F-26)."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
 from sybline import limits
-from sybline.jobs.schedule_headers import ScheduleState
+from sybline.jobs.schedule_headers import ScheduleState, checksum_of
 from sybline.state_machine import versions
 from sybline.state_machine.commands import EnqueueFrame, EnqueueMigrated
 from sybline.state_machine.metadata.header_values import digest_of_key
@@ -54,8 +54,12 @@ class OccurrenceFilter(DuplicateFilter):
     def __init__(self, state: State, command: EnqueueFrame, destinations: Destinations, routes: Routes) -> None:
         super().__init__(state, command, destinations, routes)
         self._has_claims = state.version >= versions.SCHEDULE_CLAIMS
-        self._occurrences = {each: read_occurrence(each, with_claims=self._has_claims) for each in command.headers.sets}
+        self._occurrences = {each: self._read_occurrence(each) for each in command.headers.sets}
         self._now_ms = state.calendar.wall_ms_at(state.now_ms)
+
+    def _read_occurrence(self, stored: bytes) -> Occurrence | None:
+        sent = read_occurrence(stored, with_claims=self._has_claims)
+        return sent._replace(is_extra=False) if sent and self._state.version < versions.EXTRA_RUNS else sent
 
     def _is_read_by(self, queues: object) -> bool:
         return True
@@ -79,7 +83,7 @@ class OccurrenceFilter(DuplicateFilter):
         names = {each: self._name_in(each, sent.name, number) for each in queues}
         if not writer.is_rest_rejected(number) and (why := self._check(sent, names) or self._make_rows_fit(names)):
             writer.rejections[number] = KeyRejected(number, why, before)
-        rows = self._read_rows(names)
+        rows = self._read_rows(sent, names)
         takers = dict.fromkeys(each for each, row in rows.items() if row.accepts(sent, now_ms) and not row.paused)
         outcomes = self._store_unique(part, first, tuple(takers), writer)
         if writer.stored[number] == before:  # It is rejected, and its scheduler sends it again.
@@ -89,7 +93,10 @@ class OccurrenceFilter(DuplicateFilter):
                 self._report_duplicates(number, queue, before, part.run.count)
             # A schedule that depends on its last run has no next time, so only its announcements keep it.
             if (changed := self._row_after(sent, row, is_stored=outcomes.get(queue))) != row or sent.last_ms:
-                schedules.put(self._state, queue, names[queue], replace(changed, changed_ms=now_ms))
+                changed = replace(changed, changed_ms=now_ms)
+                if sent.is_extra:
+                    changed = replace(self._read_row(queue, names[queue]).with_extra_runs(changed), changed_ms=now_ms)
+                schedules.put(self._state, queue, names[queue], changed)
 
     def _name_in(self, queue: Queue, name: str, number: int) -> str:
         """Return the name of a schedule's row. Routes share a holding queue, and must not share its schedules."""
@@ -98,9 +105,14 @@ class OccurrenceFilter(DuplicateFilter):
         suffix = "@" + digest_of_key(self._delayed[number].scope + name.encode())[:8].hex()
         return cut_to_bytes(name, limits.SCHEDULE_NAME_BYTES_MAX - len(suffix)) + suffix
 
-    def _read_rows(self, names: Mapping[Queue, str]) -> dict[Queue, Schedule]:
-        new = Schedule(is_always_claimed=self._has_claims)
-        return {each: (schedules.find(each, name) or new).without_future(self._now_ms) for each, name in names.items()}
+    def _read_row(self, queue: Queue, name: str) -> Schedule:
+        row = schedules.find(queue, name) or Schedule(is_always_claimed=self._has_claims)
+        return row.without_future(self._now_ms)
+
+    def _read_rows(self, sent: Occurrence, names: Mapping[Queue, str]) -> dict[Queue, Schedule]:
+        """Return the records that a publish is about."""
+        rows = {each: self._read_row(each, name) for each, name in names.items()}
+        return {each: row.extra_runs(self._now_ms) for each, row in rows.items()} if sent.is_extra else rows
 
     def _row_after(self, sent: Occurrence, row: Schedule, *, is_stored: bool | None) -> Schedule:
         if sent.claim_ms:
@@ -118,7 +130,7 @@ class OccurrenceFilter(DuplicateFilter):
 
     def _check(self, sent: Occurrence, names: Mapping[Queue, str]) -> Rejected | None:
         """A scheduler with claims gets the schedule's state as fields, unless the publish has a message."""
-        rows, wrong_clock = self._read_rows(names), self._check_clock(sent)
+        rows, wrong_clock = self._read_rows(sent, names), self._check_clock(sent)
         if sent.due_ms or not (sent.scheduler and rows):
             return wrong_clock or self._check_last_run(sent, rows)
         is_paused = all(each.paused for each in rows.values())
@@ -130,7 +142,13 @@ class OccurrenceFilter(DuplicateFilter):
             return _check_claimed_room(rows) if is_claim else None
         state = ScheduleState(*map(max, ScheduleState(), *(each.describe() for each in rows.values())))
         state = state._replace(paused=int(is_paused), clock_ms=self._now_ms if wrong_clock else 0)
-        return Rejected(Reason.CLAIM_DENIED, sent.name, tuple(state))
+        return Rejected(
+            Reason.CLAIM_DENIED, sent.name, (*state, self._list_requested(rows)) if sent.is_extra else (*state,)
+        )
+
+    def _list_requested(self, queues: Iterable[Queue]) -> str:
+        names = [name for each in queues if each.schedules for name in each.schedules.list_waiting(self._now_ms)]
+        return " ".join(map(checksum_of, names[: limits.EXTRA_RUNS_MAX]))
 
     def _check_clock(self, sent: Occurrence) -> Rejected | None:
         """A stored time from the future would silence the schedule, and a slow clock would repeat old occurrences."""

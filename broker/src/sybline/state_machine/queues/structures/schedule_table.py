@@ -1,18 +1,19 @@
 """What a queue remembers of each periodic job, and which occurrences it accepts (F-25). All times are wall times."""
 
-from collections.abc import Iterable
-from typing import Final, TypeAlias
+from collections.abc import Callable, Iterable
+from typing import Final, override
 
 from msgspec import Struct, msgpack
 from msgspec.structs import astuple, replace
 
 from sybline import limits
 from sybline.jobs.schedule_headers import ScheduleState
-from sybline.state_machine.checkpoints.pages import Table
+from sybline.state_machine.checkpoints.pages import PageReader, Table
 from sybline.state_machine.metadata.occurrences import Occurrence
 
 _ROWS_PER_PAGE: Final = 256
 _VERSION_8_FIELDS: Final = 9
+_VERSION_11_FIELDS: Final = 17
 
 
 class Schedule(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -37,6 +38,40 @@ class Schedule(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
     claimed_ms: int = 0  # The occurrence whose claim has no outcome yet.
     claimant: str = ""
     claim_end_ms: int = 0
+    # From state version 12 on. Extra runs have a record of their own, so that they move no regular run.
+    extra: "Schedule | None" = None  # Its next time is that of a request.
+    requested_ms: int = 0  # The due time of the latest extra run.
+
+    @property
+    def is_pending(self) -> bool:
+        """For the record of extra runs, whether a scheduler has one to send or to finish."""
+        return bool(self.next_ms or self.claimed_ms)
+
+    def extra_runs(self, now_ms: int) -> "Schedule":
+        """Return the record of the extra runs. An expired run counts as missed, so no late scheduler can store it."""
+        row = (self.extra or Schedule(is_always_claimed=True)).without_future(now_ms)
+        lasts_ms = limits.EXTRA_RUN_MS_MAX if row.claimed_ms else limits.EXTRA_RUN_WAIT_MS
+        if not (due_ms := row.next_ms or row.claimed_ms) or abs(now_ms - due_ms) < lasts_ms:
+            return row
+        return replace(row, due_ms=due_ms, missed_ms=due_ms, next_ms=0, part=0)._without_claim(due_ms, now_ms)
+
+    def with_extra_runs(self, extra: "Schedule") -> "Schedule":
+        """Return the row with a changed record of its extra runs. A run that was sent counts as any other."""
+        if extra.runs == (self.extra.runs if self.extra else 0):
+            return replace(self, extra=extra)
+        last_run_ms = max(self.last_run_ms, extra.last_run_ms)
+        return replace(self.without_warnings(), extra=extra, runs=self.runs + 1, last_run_ms=last_run_ms)
+
+    def extra_status(self, due_ms: int, now_ms: int) -> str:
+        """Return what has become of the extra run with this due time."""
+        row = self.extra_runs(now_ms)
+        conditions = {
+            "sent": row.last_run_ms == due_ms,
+            "unknown": self.requested_ms != due_ms,
+            "waiting": row.is_pending,
+            "expired": row.missed_ms == due_ms,
+        }
+        return next((name for name, applies in conditions.items() if applies), "skipped")
 
     def as_version_8(self) -> "Schedule":
         """Return the row with the defaults in its later fields."""
@@ -156,20 +191,53 @@ class Schedule(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
         return replace(self, claimed_ms=0, claimant="", claim_end_ms=now_ms) if 0 < self.claimed_ms <= due_ms else self
 
 
-ScheduleTable: TypeAlias = Table[str, Schedule]
+class ScheduleTable(Table[str, Schedule]):
+    """The schedules of a queue. Schedulers poll for extra runs, so an index has the rows that may await one."""
+
+    __slots__ = ("requested",)
+
+    def __init__(self) -> None:
+        super().__init__(_ROWS_PER_PAGE, _encode_rows)
+        self.requested: set[str] = set()
+
+    @override
+    def put(self, key: str, value: Schedule, *, alone: bool = False) -> None:
+        super().put(key, value, alone=alone)
+        (self.requested.add if _is_requested(value) else self.requested.discard)(key)
+
+    @override
+    def remove(self, key: str) -> Schedule:
+        self.requested.discard(key)
+        return super().remove(key)
+
+    @override
+    def load(self, pages: bytes, reader: PageReader, decode: Callable[[bytes], Iterable[tuple[str, Schedule]]]) -> None:
+        super().load(pages, reader, decode)
+        self.requested = {name for name, row in self.items() if _is_requested(row)}
+
+    def list_waiting(self, now_ms: int) -> list[str]:
+        """Return the names of the schedules that await an extra run, sorted."""
+        return sorted(each for each in self.requested if self[each].extra_runs(now_ms).is_pending)
+
+
 _decoder = msgpack.Decoder(dict[str, Schedule])
 
 
-def new_table() -> ScheduleTable:
-    """Return an empty table."""
-    return Table(_ROWS_PER_PAGE, _encode_rows)
+def _is_requested(row: Schedule) -> bool:
+    return (
+        row.extra is not None and row.requested_ms > 0 and row.requested_ms in (row.extra.next_ms, row.extra.claimed_ms)
+    )
 
 
 def _encode_rows(rows: dict[str, Schedule]) -> bytes:
-    """Leave out the later fields of rows that use none, so that release 0.8.0 can read them."""
-    return msgpack.encode(
-        {name: astuple(row)[:_VERSION_8_FIELDS] if row == row.as_version_8() else row for name, row in rows.items()}
-    )
+    return msgpack.encode({name: _stored_fields(row) for name, row in rows.items()})
+
+
+def _stored_fields(row: Schedule) -> tuple[object, ...]:
+    """Leave out the later fields of a row that uses none, so that earlier releases can read it."""
+    if row.extra is not None:
+        return astuple(row)
+    return astuple(row)[: _VERSION_8_FIELDS if row == row.as_version_8() else _VERSION_11_FIELDS]
 
 
 def decode_rows(page: bytes) -> Iterable[tuple[str, Schedule]]:
