@@ -230,7 +230,9 @@ async def test_reset_starts_no_second_copy_in_the_same_worker(tmp_path: Path, ki
 
 
 @pytest.mark.parametrize("kind", ["prefork", "dramatiq"])
-async def test_worker_does_not_fail_its_running_job_as_an_orphan(tmp_path: Path, kind: str, monkeypatch) -> None:
+async def test_worker_that_is_too_late_fails_no_orphan_and_deletes_its_dead_letter(
+    tmp_path: Path, kind: str, monkeypatch
+) -> None:
     monkeypatch.setenv("GRACE", "0s")
     async with working(tmp_path, kind) as scene:
         await scene.start_jobs("long")
@@ -239,6 +241,12 @@ async def test_worker_does_not_fail_its_running_job_as_an_orphan(tmp_path: Path,
         await scene.start_jobs("next")
         await asyncio.sleep(1)  # The worker polls for orphans five times.
         assert (scene.app.notes("errback"), scene.starts["long"]) == ([], 1)
+        await scene.end_jobs("long")
+
+        async def is_deleted() -> bool:
+            return not await scene.broker.count_jobs(scene.letters)
+
+        await scene.app.wait(is_deleted, "the job's success has deleted its dead letter")
 
 
 @pytest.mark.parametrize("kind", WORKERS)

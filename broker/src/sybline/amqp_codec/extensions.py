@@ -38,6 +38,8 @@ RESUME_CAPABILITY: Final = "sybline.resume"
 # Declaring it makes the deliveries of a channel resumable. Its arguments are the `grace` in ms, the delivery tags to
 # `release` without a failed attempt, and the `connections` to take over, whose messages basic.get of this name returns.
 RESUME_QUEUE: Final = "amq.sybline.resume"
+# The member knows the argument `acked` of that name: the receipts of jobs that have succeeded without a lease.
+LATE_ACKS_CAPABILITY: Final = "sybline.late-acks"
 RECEIPT_HEADER: Final = "x-sybline-receipt"  # Of a resumable delivery: `MESSAGE:DELIVERIES`, where MESSAGE is opaque.
 
 

@@ -44,6 +44,7 @@ class PikaResumingConnection:
             self._watch = watch_of(self._connection)
             self._channel = self._connection.channel()
         self.channel = open_lease_channel(self._connection)
+        self.capabilities = self._connection._impl.server_capabilities
 
     @_translating_errors()
     def declare(self, queue: str, arguments: dict[str, Any]) -> int:

@@ -121,6 +121,22 @@ async def test_reset_requeues_at_once_without_a_grace(member: Amqp) -> None:
     await until(lambda: counts(member) == (2, 0))
 
 
+@pytest.mark.parametrize(("secret", "left"), [(SECRET, 0), (SECRET.upper(), 1)])
+async def test_late_ack_deletes_the_dead_letter_of_its_own_worker(member: Amqp, secret: str, left: int) -> None:
+    await fill(await member.channel(), "dead")
+    await with_queue(
+        member, b"job", arguments=ONE_ATTEMPT | {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
+    )
+    worker = await connect(member, 0)
+    await worker.call("basic.consume", queue="q")
+    jobs = await take(worker, 1)
+    await worker.client.drop()
+    await until(lambda: counts(member, "dead") == (1, 0))
+    later = await connect(member, 1, secret=secret, connections=[0], acked=[*receipts(jobs) * 2, "ff-1-0"])
+    assert (counts(member), counts(member, "dead")) == ((0, 0), (left, 0))
+    assert ending(await later.ask("queue.declare", queue=RESUME, arguments={"acked": [1]})) == ("channel", 406)
+
+
 async def test_reset_keeps_the_jobs_for_the_grace(member: Amqp, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(grace, "_POLL_S", 0.01)
     worker, _ = await start_jobs(member, b"one", b"two", grace=300_000)

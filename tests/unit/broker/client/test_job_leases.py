@@ -186,3 +186,27 @@ def test_resumer_repeats_a_verdict_after_its_error_text_and_resumes_nothing_once
         call.close(),
     ]
     assert (thread.start.call_count, thread.join.called, "may run again" in caplog.text) == (1, is_closing, False)
+
+
+@pytest.mark.parametrize(
+    ("verdict", "is_known", "acked"), [("ack", True, ["m"]), ("ack", False, None), ("reject", True, None)]
+)
+def test_resumer_that_is_too_late_stays_until_the_job_ends_and_reports_its_ack(
+    new_channel, thread, monkeypatch, verdict, is_known, acked
+):
+    monkeypatch.setattr(job_resuming, "_POLL_S", 0)
+    connection, sent = Mock(channel=new_channel(), capabilities={"sybline.late-acks": is_known}), []
+    resumer, lost = Resumer(read_resume_options(None, None), lambda: connection, has_queues=False), new_channel()
+    lease = resumer.leases.receive(lost, "m:1", pytest.fail)
+
+    def declare(_, arguments):
+        sent.append(arguments.get("acked"))
+        if len(sent) == 3:
+            resumer.leases.settle(lease, verdict)
+        return 0
+
+    connection.declare = declare
+    resumer.lose(lost)
+    resumer._run()
+    assert sent[:4] == [None, None, None, acked]
+    assert not any(sent[4:])

@@ -7,6 +7,7 @@ import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from itertools import islice
 from time import monotonic
 from typing import Any, Final, Literal
 
@@ -78,6 +79,7 @@ class WorkerLeases:
         self._open: dict[str, Lease] = {}  # By message. The prefetch bounds them.
         self._unconfirmed: OrderedDict[str, Lease] = OrderedDict()  # Their verdicts may have been lost.
         self._recent_max = _RECENT_MIN
+        self._late_acks: dict[str, None] = {}  # Those of them that are acked, until `take_late_acks` returns them.
         self.settled_at_s = -math.inf  # The time of the last verdict.
 
     def list_open(self) -> list[Lease]:
@@ -104,6 +106,7 @@ class WorkerLeases:
                 lease.carriers.append((channel, settle))
                 return None
             lease = self._unconfirmed.pop(message, None)
+            self._late_acks.pop(message, None)
             # After a requeue, or a reject and a redrive, a new delivery is meant to run again.
             if lease is not None and (lease.verdict == "ack" or (is_resumed and lease.receipt == receipt)):
                 lease.receipt, lease.was_sent = receipt, True
@@ -153,6 +156,19 @@ class WorkerLeases:
             ended = [each for each in self._unconfirmed.values() if not each.was_sent and each.verdict != "release"]
             return {each.message for each in running + ended if not each.is_deleted}
 
+    def take_late_acks(self, most: int) -> list[str]:
+        """Return acked messages whose leases may have been lost, each once. They may have become dead letters."""
+        with self._lock:
+            taken = list(islice(self._late_acks, most))
+            for message in taken:
+                del self._late_acks[message]
+            return taken
+
+    def expects_late_acks(self) -> bool:
+        """Return whether there are such messages, or jobs without a channel that may still succeed."""
+        with self._lock:
+            return bool(self._late_acks) or any(not (each.carriers or each.is_deleted) for each in self._open.values())
+
     def _remember(self, channel: LeaseChannel, lease: Lease) -> None:
         channel.recent.append(lease)
         if len(channel.recent) > self._recent_max:
@@ -162,8 +178,10 @@ class WorkerLeases:
         for lease in leases:  # Another channel may have a later run of the same message.
             if self._unconfirmed.get(lease.message, lease).settled_at_s <= lease.settled_at_s:
                 self._unconfirmed[lease.message] = lease
+                if lease.verdict == "ack":
+                    self._late_acks[lease.message] = None
         while len(self._unconfirmed) > _UNCONFIRMED_PER_RECENT * self._recent_max:
-            self._unconfirmed.popitem(last=False)
+            self._late_acks.pop(self._unconfirmed.popitem(last=False)[0], None)
 
 
 def _message_of(receipt: str) -> str:

@@ -8,7 +8,7 @@ import math
 import secrets
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import Enum, auto
@@ -34,7 +34,7 @@ _REFUSALS_MAX: Final = 30  # In a row. A login may pass later, as with a renewed
 # While it has a connection.
 _CALL_S: Final = 10.0
 _POLL_S: Final = 1.0
-_VERDICTS_AT_ONCE: Final = 1_000  # The tags to release must fit into a frame.
+_VERDICTS_AT_ONCE: Final = 1_000  # The tags to release and the late acks must fit into a frame.
 _HAND_BACK_S: Final = 5.0  # The framework has this long after its reconnect to declare its exclusive queues.
 # In the state CLOSING.
 _EXIT_S: Final = 15.0  # An exiting worker waits until its members are silent this long. By then leases have expired.
@@ -85,6 +85,7 @@ class ResumingConnection(Protocol):
     """
 
     channel: LeaseChannel
+    capabilities: Mapping[str, Any]  # Of its member.
 
     def declare(self, queue: str, arguments: dict[str, Any]) -> int:
         """Declare a queue passively, and return its number of messages."""
@@ -132,6 +133,7 @@ class Resumer:
         self._heard_at_s = -math.inf  # The last response, refused connect, or frame of a lost connection.
         # Only the thread uses these.
         self._refusals = self._failed_connects = 0  # In a row.
+        self._late_acks: list[str] = []  # Taken from the leases, and not confirmed yet.
         self._too_late: set[str] = set()  # The messages that were logged as such.
         if self.silence_s > _SILENCE_S_SAFE:
             log.warning("silence_timeout is over %g s, so a job can start again if its member hangs", _SILENCE_S_SAFE)
@@ -260,9 +262,9 @@ class Resumer:
             while True:
                 self._wake.clear()
                 is_last = not self._is_needed(own)
-                self._exchange(connection)
+                has_more = self._exchange(connection)
                 with self._lock:
-                    if self._verdicts:
+                    if self._verdicts or has_more:
                         continue
                 if is_last:
                     break
@@ -277,7 +279,7 @@ class Resumer:
                 connection.abandon()
 
     def _is_needed(self, own: LeaseChannel) -> bool:
-        has_leases = any(each.is_on(own) for each in self.leases.list_open())
+        has_leases = any(each.is_on(own) for each in self.leases.list_open()) or self.leases.expects_late_acks()
         with self._lock:
             keeps_queues = self._has_queues and monotonic() < self._keeps_queues_until_s
             return self._state is _State.RESUMING and bool(has_leases or self._lost or keeps_queues)
@@ -290,11 +292,17 @@ class Resumer:
         with self._lock:
             self._heard_at_s = monotonic()
 
-    def _exchange(self, connection: ResumingConnection) -> None:
+    def _exchange(self, connection: ResumingConnection) -> bool:
+        """Send the verdicts, and take over lost channels. Return whether more late acks may be waiting."""
+        # They are taken first, so that this call also takes over the channels on which they were lost.
+        acked = self._late_acks = self._late_acks or self.leases.take_late_acks(_VERDICTS_AT_ONCE)
         released, lost = self._send_verdicts(connection), self._list_lost()
         arguments = self.arguments | {"release": released, "connections": [each.number for each in lost]}
+        if acked and connection.capabilities.get(extensions.LATE_ACKS_CAPABILITY):
+            arguments["acked"] = acked
         with Send(_CALL_S):  # Its response also confirms the verdicts.
             resumed = connection.declare(extensions.RESUME_QUEUE, arguments)
+        self._late_acks = []
         for _ in range(resumed):
             with Send(_CALL_S):
                 delivery = connection.get(extensions.RESUME_QUEUE)
@@ -307,6 +315,7 @@ class Resumer:
             log.info("This worker has resumed %d unacked jobs on a new connection", resumed)
         if lost:
             self._forget(lost)
+        return bool(acked)
 
     def _queue_verdict(self, channel: LeaseChannel, tag: int, verdict: Verdict, error: str) -> None:
         with self._lock:

@@ -164,6 +164,11 @@ class SubscriptionReads:
         found = self._state.queues.get(queue)
         return 0 if found is None else found.number
 
+    def queue_with_number(self, number: int, vhost: int) -> str:
+        """Return the name of the virtual host's queue that has a number, or ""."""
+        found = self._state.numbers.get(number)
+        return found.name if found is not None and found.vhost == vhost else ""
+
     @property
     def deleted_queues(self) -> int:
         """Return how many queues were ever deleted."""

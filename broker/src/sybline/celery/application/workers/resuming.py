@@ -214,6 +214,7 @@ class _ResumingConnection:
             pulse.watch(connection)
             self._channel = connection.channel()
         self.channel = LeaseChannel(connection.client_properties, connection.sock.fileno())
+        self.capabilities = connection.server_properties["capabilities"]
         connection.on_lost = lambda: None  # The socket then outlives `collect`.
 
     @_translating_errors()

@@ -1,6 +1,7 @@
 """Finds the messages whose lease has expired, and which their former holder may still ack, nack or reject (L-6)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -38,6 +39,13 @@ def find_formerly_held(
     return stop, span if span is not None and span.holder == consumer and not span.avoid_until_ms else None
 
 
+def find_resuming_worker(state: State, consumer: bytes) -> bytes:
+    """Return the AMQP worker of a consumer or a connection, or b"". It holds the dead letters of its lost leases."""
+    if state.version < versions.LATE_ACKS_OF_DEAD_LETTERS or (session := state.sessions.get(consumer)) is None:
+        return b""
+    return lineage.find_worker((state.sessions.get(session.parent) or session).tokens)
+
+
 def find_dead_letters(state: State, queue: Queue, consumer: bytes, ranges: Sequence[PositionRange]) -> list[DeadLetter]:
     """Return what the expired leases of a consumer have made of these messages, also before it resumed.
 
@@ -45,25 +53,30 @@ def find_dead_letters(state: State, queue: Queue, consumer: bytes, ranges: Seque
     """
     if not ranges or state.version < versions.LATE_ACKS_OF_DEAD_LETTERS:
         return []
-    found = [each for ids in ranges if queue.parked.messages for each in _find_parked(queue, consumer, ids)]
+    is_own = partial(_is_own, consumer, find_resuming_worker(state, consumer))
+    found = [each for ids in ranges if queue.parked.messages for each in _find_parked(queue, is_own, ids)]
     for target in _list_targets(state, queue)[: 1 + _SEARCHES_MAX // len(ranges)]:
         for ids in ranges:
             for position, key in target.moves.positions_with_keys(ids.position, ids.position + ids.count):
                 info = target.moves.dead_letter_info_of(position)
-                is_own = info is not None and info.queue == queue.name and _is_same_consumer(info.holder, consumer)
-                if is_own and target.leased.at(key) is None:
+                if (
+                    info is not None
+                    and info.queue == queue.name
+                    and is_own(info.holder)
+                    and target.leased.at(key) is None
+                ):
                     found.append(DeadLetter(position, target, key))
     return list(dict.fromkeys(found))  # One that has returned to its queue and is parked there is found twice.
 
 
-def _is_same_consumer(holder: bytes, consumer: bytes) -> bool:
-    return holder == consumer or lineage.is_older_id_of_same_consumer(holder, consumer)
+def _is_own(consumer: bytes, worker: bytes, holder: bytes) -> bool:
+    return bool(holder) and (holder in (consumer, worker) or lineage.is_older_id_of_same_consumer(holder, consumer))
 
 
-def _find_parked(queue: Queue, consumer: bytes, ids: PositionRange) -> Iterator[DeadLetter]:
+def _find_parked(queue: Queue, is_own: Callable[[bytes], bool], ids: PositionRange) -> Iterator[DeadLetter]:
     for first, position, messages in queue.moves.ranges_for_positions(ids.position, ids.count):
         for span in queue.parked.spans.overlapping(first, first + messages):
-            if _is_same_consumer(span.holder, consumer) and not span.avoid_until_ms:
+            if is_own(span.holder) and not span.avoid_until_ms:
                 keys = range(max(first, span.key), min(first + messages, span.end))
                 yield from (DeadLetter(position + key - first, queue, key) for key in keys)
 

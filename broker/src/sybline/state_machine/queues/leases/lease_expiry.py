@@ -5,7 +5,7 @@ from operator import itemgetter
 
 from sybline.state_machine import versions
 from sybline.state_machine.queues import error_budget
-from sybline.state_machine.queues.leases import isolation, member_losses, requeuing, workers
+from sybline.state_machine.queues.leases import isolation, late_acks, member_losses, requeuing, workers
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.holding import ConsumerLeases
 from sybline.state_machine.queues.structures.ranges import MessageRange
@@ -77,7 +77,7 @@ def _release_suspects(state: State, queue: Queue, consumer: bytes, budget: int) 
         span.holder = b""
         if was_alone:
             error_budget.set_error(state, queue, span.key, 1, isolation.WORKER_LOST)
-            requeuing.handle_failed_attempt(state, queue, span, batch_max=batch_max)
+            _fail_attempt(state, queue, span, consumer, batch_max)
         else:
             requeuing.requeue(state, queue, span, batch_max=batch_max)
     return used
@@ -142,15 +142,27 @@ def _fail_unacked(
         is_held = not workers.without_held(state, queue, (key,))
         is_blameless = is_held or member_losses.was_not_renewed(state, queue, span)
         queue.end_lease(span)
-        span.holder = former
+        consumer, span.holder = span.holder, former
         batch_max = _max_redelivery_batch(state, queue, together)
         if is_blameless:
             requeuing.requeue(state, queue, span)
         elif together == 1:
-            requeuing.handle_failed_attempt(state, queue, span, batch_max=batch_max)
+            _fail_attempt(state, queue, span, consumer, batch_max)
         else:
             requeuing.requeue(state, queue, span, batch_max=batch_max)
     return used, True
+
+
+def _fail_attempt(state: State, queue: Queue, span: MessageRange, consumer: bytes, batch_max: int) -> None:
+    """Count a lost lease as a failed attempt. An AMQP worker outlives its consumer, and may still ack a dead letter."""
+    if _is_last_attempt(state, queue, span):
+        span.holder = late_acks.find_resuming_worker(state, consumer) or span.holder
+    requeuing.handle_failed_attempt(state, queue, span, batch_max=batch_max)
+
+
+def _is_last_attempt(state: State, queue: Queue, span: MessageRange) -> bool:
+    limit = requeuing.delivery_limit(state, queue)
+    return queue.has_dead_letter_target and limit is not None and span.failures + 1 >= limit
 
 
 def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
@@ -166,8 +178,7 @@ def _max_redelivery_batch(state: State, queue: Queue, unacked: int) -> int:
 
 def _limit_to_budget(state: State, queue: Queue, span: MessageRange, budget: int) -> int:
     """Shorten `span` to what this command's remaining work limit allows, and return the cost. The rest stays leased."""
-    limit = requeuing.delivery_limit(state, queue)
-    if not queue.has_dead_letter_target or limit is None or span.failures + 1 < limit:
+    if not _is_last_attempt(state, queue, span):
         return 1
     span.count = min(span.count, budget)  # Each message is moved separately.
     return span.count
