@@ -223,3 +223,21 @@ async def test_amqp_frame_bounds_its_tables(site: Site) -> None:
         reply_ = await channel.ask("queue.bind", queue="q", exchange="amq.headers", arguments={"tables": tables})
         assert reply_.name == "channel.close"
     await client.close()
+
+
+async def test_listings_are_paged_by_size_and_unread_ones_are_bounded(site: Site) -> None:
+    for queue in range(4):
+        keys = [f"{queue}-{each}".ljust(255, "k") for each in range(5_000)]
+        await site.call(
+            "/sybline.v1.Queues/CreateQueue", queues_pb2.CreateQueueRequest(name=f"big-{queue}", routing_keys=keys)
+        )
+    path, request = "/sybline.v1.Queues/ListQueues", queues_pb2.ListQueuesRequest(prefix="big", page_size=1_000)
+    for queue in range(4):
+        [page] = map(queues_pb2.ListQueuesResponse.FromString, await site.call(path, request))
+        assert ([each.name for each in page.queues], bool(page.next_page_token)) == ([f"big-{queue}"], queue < 3)
+        request.page_token = page.next_page_token
+    request.page_token = ""
+    with site.costing("100 listings at once", REFUSED_BYTES_MAX):
+        responses = await asyncio.gather(*(site.call(path, request) for _ in range(100)), return_exceptions=True)
+    assert all(isinstance(each, list) or "sending listings" in str(each) for each in responses)
+    assert isinstance(await site.call(path, request), list)

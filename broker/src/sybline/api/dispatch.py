@@ -5,8 +5,10 @@ A call is authenticated first, then parsed, then served. A bug results in INTERN
 """
 
 import asyncio
+import re
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -33,6 +35,10 @@ log = structlog.get_logger(__name__)
 OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
 _UNADMITTED_BYTES_MAX: Final = limits.MIB  # The largest batch of acks takes less when decoded.
+# These methods are safe to repeat, so their large responses may be dropped for lack of memory.
+_READS: Final = re.compile(r"List|Peek|Find|Count|Trace|DeclareQueue|Get(?!Messages)")
+# These hold much memory while they wait for the disk or for other members.
+_COSTLY_READS: Final = frozenset({"PeekMessages", "ListSessions", "ListJobFigures"})
 _BUG: Final = call_error("INTERNAL", "internal error of this member", reason="INTERNAL")
 
 
@@ -46,6 +52,10 @@ class Method[RequestT: Message]:
     needs_session: bool = True
     takes_password: bool = False  # It accepts a password instead of a session, because a login needs a leader.
     is_publish: bool = False  # It waits for memory (Z-7). Others do only above the size of any ack.
+
+    @property
+    def is_read(self) -> bool:
+        return _READS.match(self.name) is not None
 
 
 class Dispatcher:
@@ -153,10 +163,21 @@ class Dispatcher:
         try:
             request = decode(method.request, raw)
             del raw
-            return await method.serve(call, request)
+            return await (self._serve_read(method, call, request) if method.is_read else method.serve(call, request))
         finally:
             if memory is not None:
                 memory.release()
+
+    async def _serve_read(self, method: Method[Any], call: Call, request: Message) -> bytes:
+        """Serve a read, and reserve the memory of a large response until the client has it."""
+        memory, holder = self._in_flight, self._holder(call.caller)
+        with ExitStack() as turn:
+            if method.name in _COSTLY_READS:
+                turn.enter_context(await memory.costly_reads.reserve(holder, 1, within_s=call.wait_s()))
+            response = await method.serve(call, request)
+        if len(response) > LARGE_BYTES:
+            call.on_done((await memory.unread_listings.reserve(holder, len(response), within_s=call.wait_s())).release)
+        return response
 
     async def _read_request_and_reserve_memory(
         self, method: Method[Any], call: Call, raw: bytes | None

@@ -209,6 +209,13 @@ class InFlightMemory:
             waiting_max=budget.awaiting_replication_bytes,
         )
         self.sending = ByteSemaphore("memory for sending messages", sending, per_session=sending // 2, has_reserve=True)
+        unread, reads = budget.unread_listing_bytes, budget.concurrent_reads
+        self.unread_listings = ByteSemaphore(
+            "memory for sending listings", unread, per_session=unread // 2, waiting_max=unread, has_reserve=True
+        )
+        # These two count calls. The client of a management list sets its pace, so it must not delay a peek.
+        self.costly_reads = ByteSemaphore("peeks and other costly reads at a time", reads, per_session=reads // 2)
+        self.management_lists = ByteSemaphore("management lists at a time", reads, per_session=reads // 2)
 
 
 def body_bytes_of(deliveries: Sequence[Delivery]) -> int:

@@ -42,6 +42,7 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 
 Handler: TypeAlias = Callable[[ManagementRequest], Awaitable[Response]]
 _NEVER_PRESENT: Final = ("shovels", "federation-links")
+_LISTS: Final = ("list_", "export_")  # Such handlers hold the keys of all items until the client has read the last.
 _BINDINGS: Final = ("/bindings/{vhost}/e/{source}/q/{queue}", "/bindings/{vhost}/e/{source}/e/{exchange}")
 # The first segments of RabbitMQ's other routes. They get 501, because tools take 404 for an object that was deleted.
 _UNSUPPORTED: Final = frozenset(
@@ -266,6 +267,10 @@ class _Endpoint:
                 if not (asked.may_see_vhost_contents() or (self._handler in _MONITORED and asked.may(SEE_CLUSTER))):
                     raise no_permissions_error(asked.user, asked.vhost)
             services.gate.shares.admit(asked.call)
+            if getattr(self._handler, "__name__", "").startswith(_LISTS):
+                holder = services.api_context.memory_holder(asked.call.caller, by_user=True)
+                turn = await services.api_context.in_flight.management_lists.reserve(holder, 1, within_s=call.wait_s())
+                call.on_done(turn.release)
             return await self._handler(asked)
         except SyblineError as error:
             raise to_call_error(error, call.remaining_s()) from error

@@ -98,8 +98,8 @@ class HttpCall(HttpContext):
         self._done: list[Callable[[Any], None]] = []
         self._was_read = asyncio.Event()
 
-    async def execute(self, dispatch: Dispatch, path: str) -> bytes:
-        """Execute the method and return its encoded response.
+    async def execute(self, dispatch: Dispatch, path: str, *, is_last: bool = True) -> bytes:
+        """Execute the method and return its encoded response. Without `is_last`, the request goes on afterwards.
 
         Raises:
             CallError: The call failed.
@@ -107,8 +107,8 @@ class HttpCall(HttpContext):
         try:
             response = await (self._execute_fetch(dispatch, path) if path in _FETCHES else dispatch(path, self))
         finally:
-            # The response of a fetch takes memory until the client has read it.
-            after_response = self.request.scope.get(AFTER_RESPONSE) if path in _FETCHES else None
+            # A response takes memory until the client has read it.
+            after_response = self.request.scope.get(AFTER_RESPONSE) if is_last else None
             for done in self._done:
                 if after_response is None:
                     done(self)
@@ -214,7 +214,7 @@ async def call_method(dispatch: Dispatch, request: Request, method: str, asked: 
     """
     found = find_method(*method.split("."))
     call = HttpCall(request, asked.SerializeToString())
-    return found.response.FromString(await call.execute(dispatch, found.path))
+    return found.response.FromString(await call.execute(dispatch, found.path, is_last=False))
 
 
 def status_of(error: CallError) -> int:

@@ -59,6 +59,16 @@ class MemoryBudget:
         """Return the byte budget for large responses that clients have not read yet."""
         return max(self.spare_bytes // 8, 2 * self.request_bytes_max)
 
+    @property
+    def unread_listing_bytes(self) -> int:
+        """Return the byte budget for the unread responses of listings and peeks. As many more may wait for it."""
+        return self.sending_bytes // 2
+
+    @property
+    def concurrent_reads(self) -> int:
+        """Return how many reads may run at once if each holds up to about 15 MiB while it waits."""
+        return max(4, self.spare_bytes // (32 * limits.MIB))
+
     # --- buffers ---
     @property
     def pending_proposal_bytes(self) -> int:

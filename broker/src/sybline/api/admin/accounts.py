@@ -7,7 +7,7 @@ from typing import Final
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.access_checks import build_check_access_response, parse_access_check
 from sybline.api.admin.identities import identity_to_proto
-from sybline.api.admin.paging import paginate_names
+from sybline.api.admin.paging import fit_page, paginate_names
 from sybline.api.admin.permissions import permissions_to_proto_fields
 from sybline.api.convert import read_session_id
 from sybline.auth.password_hash_text import write_password_hash
@@ -153,13 +153,13 @@ class AccountAdministration:
         vhost, names = self._machine().vhost(call.caller.vhost), self._api_context.vhost_names()
         users = {user.name: user for user in vhost.users() if user.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(users), request.page_size, request.page_token)
-        shown = [self._user_to_proto(users[name], names) for name in page]
+        shown, following = fit_page(((name, self._user_to_proto(users[name], names)) for name in page), following)
         if request.password_hashes:
             for user in shown:
                 credential = self._machine().credential(user.name)
                 assert credential is not None, "the state has not changed since the users were listed"
                 user.password_hash = write_password_hash(credential.password)
-            audit_password_hashes(call, page)
+            audit_password_hashes(call, page[: len(shown)])
         may_create = vhost.may(call.caller.user, PerformAction(Action.CREATE_USER))
         return pb.ListUsersResponse(
             users=shown,
@@ -244,7 +244,7 @@ class AccountAdministration:
         await self._gate.catch_up_and_authorize(call, PerformAction(Action.LIST_ACCOUNTS))
         roles = {role.name: role for role in self._machine().roles() if role.name.startswith(request.prefix)}
         page, following = paginate_names(sorted(roles), request.page_size, request.page_token)
-        shown = (
+        described = (
             pb.Role(
                 name=name,
                 built_in=roles[name].is_built_in,
@@ -254,6 +254,7 @@ class AccountAdministration:
             )
             for name in page
         )
+        shown, following = fit_page(((each.name, each) for each in described), following)
         return pb.ListRolesResponse(roles=shown, next_page_token=following, total=len(roles)).SerializeToString()
 
     async def put_role(self, call: Call, request: pb.PutRoleRequest) -> bytes:
@@ -279,7 +280,8 @@ class AccountAdministration:
         vhosts = {call.caller.vhost: self._api_context.vhost_name(call.caller.vhost)}
         if request.all_vhosts:
             vhosts = {number: name for name, number in self._vhosts.list_visible(call).items()}
-        shown = [self._session_to_proto(found[key], members, vhosts) for key in page]
+        described = ((key, self._session_to_proto(found[key], members, vhosts)) for key in page)
+        shown, following = fit_page(described, following)
         if request.with_channels:
             await self._add_channels(call, shown, set(vhosts.values()))
         return pb.ListSessionsResponse(sessions=shown, next_page_token=following, total=len(found)).SerializeToString()

@@ -9,7 +9,7 @@ from typing import Final
 from sybline import limits
 from sybline.amqp_codec.fields import encode_table
 from sybline.amqp_codec.properties import join_properties
-from sybline.api.admin.paging import paginate_names, read_page_size
+from sybline.api.admin.paging import fit_page, paginate_names, read_page_size
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.tracing import DEFAULT_EXCHANGES, explain_route
 from sybline.conventions.exchange_kinds import ExchangeKind, kind_from_proto, kind_to_proto
@@ -63,7 +63,7 @@ class ExchangeAdministration:
             if vhost.may(call.caller.user, SeeInListing("exchange", name))
         ]
         page, following = paginate_names(names, request.page_size, request.page_token)
-        shown = await self._describe_page(call, page)
+        shown, following = fit_page(((each.name, each) for each in await self._describe_page(call, page)), following)
         if request.with_rates:
             await self._add_rates(call, shown)
         return pb.ListExchangesResponse(
@@ -118,8 +118,9 @@ class ExchangeAdministration:
         )
         page = list(islice(visible, size + 1))
         following = _encode_page_token(page[size - 1]) if len(page) > size else ""
-        shown = (
-            _binding_to_proto(each, arguments) for each in page[:size] for arguments in vhost.binding_arguments(each)
+        variants = ((each, arguments) for each in page[:size] for arguments in vhost.binding_arguments(each))
+        shown, following = fit_page(
+            ((_encode_page_token(each[0]), _binding_to_proto(*each)) for each in variants), following
         )
         return pb.ListBindingsResponse(bindings=shown, next_page_token=following).SerializeToString()
 

@@ -13,7 +13,7 @@ from sybline.api.admin.option_requests import (
     read_requested_options,
     translate_option_errors,
 )
-from sybline.api.admin.paging import paginate_names
+from sybline.api.admin.paging import fit_page, paginate_names
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
 from sybline.conventions.role_names import ROLE_PREFIX
@@ -64,9 +64,8 @@ class QueueAdministration:
         if not vhost.may(user, LIST_EVERYTHING):
             names = [name for name in names if vhost.may(user, SeeInListing("queue", name))]
         page, following = paginate_names(names, request.page_size, request.page_token)
-        return pb.ListQueuesResponse(
-            queues=(self._describe_queue(call, name) for name in page), next_page_token=following, total=len(names)
-        ).SerializeToString()
+        shown, following = fit_page(((name, self._describe_queue(call, name)) for name in page), following)
+        return pb.ListQueuesResponse(queues=shown, next_page_token=following, total=len(names)).SerializeToString()
 
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
         """Return one queue. A caller that may not see it does not learn whether it exists (A-2)."""

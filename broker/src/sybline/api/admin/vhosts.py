@@ -1,7 +1,7 @@
 """The methods of sybline.v1.Vhosts: virtual hosts, policies, and the ownership claims of controllers."""
 
 from sybline.api.admin.owned import read_owner
-from sybline.api.admin.paging import paginate_names
+from sybline.api.admin.paging import fit_page, paginate_names
 from sybline.api.admin.removals import encode_delete_response
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -91,7 +91,8 @@ class VhostAdministration:
         """Return a page of the claims, which record the controller that owns a name."""
         claims = (await self._gate.catch_up_and_authorize(call, ManageAllQueues())).owners()
         page, following = paginate_names(sorted(claims), request.page_size, request.page_token)
-        shown = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
+        described = (pb.Claim(name=name, owner={"name": claims[name].name, "data": claims[name].data}) for name in page)
+        shown, following = fit_page(((each.name, each) for each in described), following)
         return pb.ListClaimsResponse(claims=shown, next_page_token=following).SerializeToString()
 
     async def set_claim(self, call: Call, request: pb.SetClaimRequest) -> bytes:
