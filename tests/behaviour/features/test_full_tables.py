@@ -7,6 +7,7 @@ import pytest
 
 import sybline
 from sybline import limits
+from sybline.amqp_codec.sequences import PRODUCER_BYTES, SEQUENCE_HEADER, write_sequence
 from sybline.config.common import EffectiveSettings
 from sybline.definitions import startup
 from sybline.replication.interface import PeerStatus
@@ -53,6 +54,21 @@ async def test_new_timed_unique_key_gets_a_nack_or_a_retryable_error(amqp, api, 
         with pytest.raises(sybline.PublishError, match="timed unique keys") as raised:
             await broker.publish("q", b"job", unique_key="b")
         assert raised.value.retryable
+
+
+async def test_new_producer_gets_a_nack_or_waits_while_the_others_may_resend(amqp, api, monkeypatch):
+    limit_table(api.log, monkeypatch, tables.PRODUCERS, 1)
+    async with connect(api) as broker:
+        await broker.create_queue("q")
+        channel = await confirming(amqp)
+        numbers = [write_sequence(each * 2 * PRODUCER_BYTES, 1) for each in "aba"]
+        replies = [await publish(channel, "q", headers={SEQUENCE_HEADER: each}) for each in numbers]
+        assert replies == ["basic.ack", "basic.nack", "basic.ack"]
+        waiting = asyncio.create_task(broker.publish("q", b"job"))
+        await wait_for(lambda: api.log.machine.count_table_rejections()["producers"] >= 2, what="a rejection")
+        limit_table(api.log, monkeypatch, tables.PRODUCERS, 2)
+        await waiting
+        assert total(api) == 2
 
 
 async def test_limits_follow_the_memory_of_the_smallest_member(api, monkeypatch):

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from sybline.cli.main import main
 from sybline.service.member import MemberServices
+from sybline.state_machine.dedup import producers
 from sybline.state_machine.dedup.producers import ProducerRow, Producers
 from sybline.storage.log.log_index import RecentEntries
 from sybline.util import process
@@ -69,6 +70,7 @@ def run(directory: Path, limit_bytes: int) -> int:
     process.cgroup_memory_limits = lambda *_: [limit_bytes]  # Also where no cgroup can be created.
     sys.modules["opentelemetry"] = None  # The image lacks it, and the client of Redis would load it.
     _multiply_producers(Producers)
+    producers.RESEND_MS = 0  # The rounds replace them far sooner than clients would.
     _record_instances(RecentEntries, instances)
     _record_instances(MemberServices, instances, listen)
     return main()

@@ -307,6 +307,8 @@ class AmqpPublisher:
                 self._waiting.appendleft(batch.messages.pop())
                 batch.bytes -= self._waiting[0].held_bytes
             self._report_message_outcomes(batch, outcome.outcomes)
+        elif type(outcome) is Rejected and is_table_full(outcome):  # Its producer is new, and has found no room.
+            self._report_message_outcomes(batch, [outcome] * len(batch.messages))
         else:
             assert isinstance(outcome, Rejected | SyblineError), outcome
             self.has_failed = True  # The batch stays in flight, so no later message overtakes these.

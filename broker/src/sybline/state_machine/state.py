@@ -267,6 +267,7 @@ class State:
     def _share_memory(self) -> None:
         spare = self.settings.adopted.get(SPARE_BYTES_SETTING) if self.version >= versions.TABLE_SHARES else None
         self.spare_bytes = self.producers.spare_bytes = self.retries.spare_bytes = int(spare) if spare else None
+        self.requests.spare_bytes = self.spare_bytes
 
     def rows_max(self, table: TableShare) -> int:
         """Return how many rows a table that grows with the rate of calls may have."""

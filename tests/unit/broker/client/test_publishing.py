@@ -121,6 +121,7 @@ async def test_publisher_continues_after_its_deduplication_state_is_evicted(
     api: Api, broker: sybline.Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PRODUCERS_MAX", 1)
+    monkeypatch.setattr("sybline.state_machine.dedup.producers.RESEND_MS", 0)
     async with broker.publisher() as other:
         for _ in range(3):
             await broker.publish("q", b"x")

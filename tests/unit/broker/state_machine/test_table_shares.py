@@ -10,6 +10,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine import table_shares as tables
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
+from sybline.state_machine.dedup import producers
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.queues import flow_control, orphans
@@ -44,10 +45,10 @@ def test_all_tables_fit_beside_the_caches_at_256mi_and_with_their_reserves_beyon
     shares = [each for each in vars(tables).values() if isinstance(each, tables.TableShare)]
     assert {each.what for each in shares} == set(log.machine.table_sizes())
     spare_bytes = int(256 * limits.MIB * limits.MEMORY_HIGH_MARK_RATIO_DEFAULT) - IDLE_BYTES
-    assert sum(each.rows_max(spare_bytes) * each.row_bytes for each in shares) <= 39 * limits.MIB
+    assert sum(each.rows_max(spare_bytes) * each.row_bytes for each in shares) <= 40 * limits.MIB
     assert tables.IDEMPOTENCY_KEYS.rows_max(spare_bytes) > 500 * limits.IDEMPOTENCY_WINDOW_MS // 1000
     caches_percent = 25
-    assert sum(each.percent for each in shares) * (100 + limits.RESERVE_PERCENT) / 100 + caches_percent < 95
+    assert sum(each.percent for each in shares) * (100 + limits.RESERVE_PERCENT) / 100 + caches_percent <= 95
 
 
 def test_new_idempotency_keys_wait_for_expiry_or_more_memory_and_duplicates_still_work(log, monkeypatch):
@@ -165,12 +166,38 @@ def test_acks_are_never_rejected_and_the_newest_are_remembered(log, monkeypatch)
     assert [not log.settle(caller, "q", ids).failed for caller, ids in held] == [False, True, True]
 
 
-def test_longest_idle_producer_is_forgotten(log, monkeypatch):
-    limit_table(log, monkeypatch, tables.PRODUCERS, 2)
+def test_forgotten_acks_change_only_the_replies(monkeypatch):
+    def settle_twice(share):
+        log = ReplicatedScript()
+        limit_table(log, monkeypatch, tables.REMEMBERED_ACKS, share)
+        log.queue("q", attempts=2, dlq=True)
+        log.publish("q", 6)
+        held = [(caller, log.fetch(caller, "q", 1)) for caller in map(log.session, "abcdef")]
+        for (caller, ids), kind in [*zip(held, (c.Ack, c.Nack, c.Reject) * 2, strict=True)] * 2:
+            log.apply(kind(caller, "q", tuple(c.PositionRange(each, 1) for each in ids)))
+        return rows(log, tables.REMEMBERED_ACKS), [log.machine.queue(name) for name in ("q", "q-dlq")]
+
+    (few, forgetful), (many, exact) = settle_twice(1), settle_twice(1_000)
+    assert few < many
+    assert forgetful == exact
+    assert all(exact)
+
+
+def test_producers_that_may_resend_are_kept_and_one_user_locks_out_no_other(log, monkeypatch):
+    limit_table(log, monkeypatch, tables.PRODUCERS, 4)
     log.queue("q")
-    for producer in (b"a", b"b", b"c"):
-        log.do(frame(log.root, ("q", b"body"), producer=producer, sequence=1))
-    assert [log.machine.last_sequence(log.root, each) for each in (b"a", b"b", b"c")] == [0, 1, 1]
+    log.do(c.AssignRole(log.root, (other := log.user("ann")).user, "ROOT"))
+
+    def send(producer, caller=log.root):
+        return log.apply(frame(caller, ("q", b"body"), producer=producer, sequence=1))
+
+    assert not any(send(each).duplicate for each in (b"a", b"b", b"c", b"d"))
+    assert_full(send(b"e"), tables.PRODUCERS)
+    assert not send(b"e", other).duplicate
+    assert send(b"a").duplicate
+    log.tick(producers.RESEND_MS)
+    assert not send(b"e").duplicate
+    assert (rows(log, tables.PRODUCERS), log.machine.queue("q").ready) == (4, 6)  # The reserve is free again.
 
 
 @pytest.mark.slow

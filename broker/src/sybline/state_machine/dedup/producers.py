@@ -6,8 +6,10 @@ stored. A frame whose predecessor is missing is rejected, to preserve order when
 AMQP producers number each message instead, and their rows have the outcomes of single messages (T-15).
 
 Most producers in a full table have ended long ago. So only the most recent ones are objects, and the others are packed.
+A new one replaces the longest-idle one, unless that may still resend a frame (Z-9).
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from itertools import chain
 from typing import Final
@@ -39,6 +41,7 @@ _SEPARATOR: Final = b"\0"  # no user name contains it
 # Each frame moves its producer to the end of the table. That costs nothing if the producer has a page for itself.
 _PRODUCERS_PER_PAGE: Final = 1
 UNPACKED_MAX: Final = 4_096  # The most recent producers, at about 800 bytes each. Another one's frame takes 40 us more.
+RESEND_MS: Final = 300_000  # A full table keeps a producer for this long, and rejects new ones instead.
 _GAP: Final = Rejected(Reason.FRAME_MISSING)  # The outcomes up to this number are unknown.
 
 
@@ -65,16 +68,19 @@ def _due_ms(row: ProducerRow) -> int:
 class Producers(ExpiringTable[bytes, ProducerRow]):
     """The producers of all users, least recently used first: those in `packed`, and then those in `rows`."""
 
-    __slots__ = ("packed", "spare_bytes")
+    __slots__ = ("_keeps_recent", "counts", "packed", "spare_bytes")
 
     def __init__(self) -> None:
         super().__init__(Table(_PRODUCERS_PER_PAGE, _encode), _decoder.decode, _due_ms)
         self.packed = PackedRows()
+        self.counts = Counter[bytes]()  # By user.
+        self._keeps_recent = False
         self.spare_bytes: int | None = None  # See `State.spare_bytes`.
 
     def set_version(self, version: int) -> None:
         """Store pages as the releases that know this state version expect them."""
         self.packed.shares_pages = version >= versions.SHARED_PRODUCER_PAGES
+        self._keeps_recent = version >= versions.TABLE_SHARES
 
     def __len__(self) -> int:
         return len(self.packed) + len(self.rows)
@@ -90,8 +96,16 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         return next(self._items(), None)
 
     def forget(self, key: bytes) -> None:
+        before, user = len(self), _user_of(key)
         super().forget(key)
         self.packed.discard(key)
+        if left := self.counts.pop(user, 0) - (before - len(self)):
+            self.counts[user] = left
+
+    def has_idle(self, now_ms: int) -> bool:
+        """Return whether a new producer may replace the longest-idle one."""
+        first = self._first()
+        return first is not None and (not self._keeps_recent or first[1].last_ms + RESEND_MS <= now_ms)
 
     def last_sequence(self, user: str, producer: bytes) -> int:
         """Return the sequence number of the newest frame, or 0 for an unknown producer."""
@@ -176,9 +190,13 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         if name in self.rows:
             self.rows.replace_and_move_to_end(name, row)
             return
+        before = len(self)
         self.packed.discard(name)
-        if len(self) >= table_shares.PRODUCERS.rows_max(self.spare_bytes):
-            self.forget(next(self._items())[0])
+        if len(self) == before:
+            self.counts[_user_of(name)] += 1
+        for _ in range(1 + self._keeps_recent):  # The second one frees the reserve again.
+            if len(self) >= table_shares.PRODUCERS.rows_max(self.spare_bytes) and self.has_idle(row.last_ms):
+                self.forget(next(self._items())[0])
         self.rows.put(name, row, alone=True)
         if len(self.rows) > UNPACKED_MAX:
             oldest = next(iter(self.rows))
@@ -221,6 +239,7 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
 
     def load(self, pages: bytes, reader: PageReader) -> None:
         self.packed.load(pages, reader, self._decode)
+        self.counts = Counter(_user_of(name) for name, _ in self.packed.items())
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the table is inconsistent."""
@@ -228,7 +247,8 @@ class Producers(ExpiringTable[bytes, ProducerRow]):
         assert all(self.packed.get(name) is None for name in self.rows)
         silent_since = [row.last_ms for _, row in self._items()]
         assert silent_since == sorted(silent_since)
-        assert len(silent_since) <= limits.PRODUCERS_MAX
+        assert self._keeps_recent or len(silent_since) <= limits.PRODUCERS_MAX
+        assert dict(self.counts) == Counter(_user_of(name) for name, _ in self._items())
 
 
 def _hole(after: int, sequence: int) -> tuple[int, AnyReply]:
@@ -266,3 +286,7 @@ def _merge_rejections(rejected: tuple[PartRejected, ...], part: PartRejected) ->
 
 def _producer_key(user: str, producer: bytes) -> bytes:
     return user.encode() + _SEPARATOR + producer
+
+
+def _user_of(key: bytes) -> bytes:
+    return key.partition(_SEPARATOR)[0]

@@ -2,7 +2,8 @@
 
 For each proposing process (*origin*), it holds the replies that the process may still wait for, up to REPLY_WEIGHT_MAX,
 and for up to REQUEST_ORIGINS_MAX processes. A process expires after REQUEST_ORIGIN_IDLE_MS of log time without a
-command.
+command. Beyond their share of the memory, the process with the most replies loses its oldest. Its floor rises past
+them, so no command is applied twice (Z-9).
 """
 
 from collections.abc import Iterator
@@ -11,11 +12,22 @@ from typing import Final
 from msgspec import msgpack
 
 from sybline import limits
+from sybline.state_machine import table_shares
 from sybline.state_machine.checkpoints.pages import Table
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
 from sybline.state_machine.dedup.expiring_table import ExpiringTable
 from sybline.state_machine.meta import Meta
-from sybline.state_machine.replies import AckResult, AnyReply, Leased, Reason, Rejected, Replies, Resent
+from sybline.state_machine.replies import (
+    AckResult,
+    AnyReply,
+    Leased,
+    PartEnqueued,
+    PartlyEnqueued,
+    Reason,
+    Rejected,
+    Replies,
+    Resent,
+)
 from sybline.state_machine.versions import Stored
 
 # Each command moves its process to the end of the table. That costs nothing if the process has a page for itself.
@@ -35,21 +47,27 @@ class ProcessRow(Stored, frozen=True):
 class _ProcessReplies:
     """The cached replies of one proposing process. Those with a sequence number below `floor` were evicted."""
 
-    __slots__ = ("floor", "last_ms", "replies", "weight")
+    __slots__ = ("cost", "floor", "last_ms", "replies", "weight")
 
     def __init__(self, floor: int) -> None:
         self.floor = floor  # replies to smaller sequences are not kept
         self.last_ms = 0
         self.replies: dict[int, AnyReply] = {}
         self.weight = 0
+        self.cost = 0  # The weight, plus the rejections of publishes.
 
     def cache_reply(self, sequence: int, reply: AnyReply) -> None:
         if sequence < self.floor:
             return  # the caller no longer waits
         self.replies[sequence] = reply
-        self.weight += _cache_weight(reply)
+        self.count(reply, 1)
         while self.weight > limits.REPLY_WEIGHT_MAX:
-            self._evict_lowest_sequence()
+            self.evict_lowest_sequence()
+
+    def count(self, reply: AnyReply, sign: int) -> None:
+        weight, rejections = _weigh(reply)
+        self.weight += sign * weight
+        self.cost += sign * (weight + rejections)
 
     def evict_below(self, floor: int) -> None:
         if floor - self.floor > len(self.replies):
@@ -60,7 +78,7 @@ class _ProcessReplies:
                 self._drop(sequence)
         self.floor = max(self.floor, floor)
 
-    def _evict_lowest_sequence(self) -> None:
+    def evict_lowest_sequence(self) -> None:
         if self.floor not in self.replies:
             self.floor = min(self.replies)
         self._drop(self.floor)
@@ -69,12 +87,13 @@ class _ProcessReplies:
     def _drop(self, sequence: int) -> None:
         reply = self.replies.pop(sequence, None)
         if reply is not None:
-            self.weight -= _cache_weight(reply)
+            self.count(reply, -1)
 
 
-def _cache_weight(reply: AnyReply) -> int:
+def _weigh(reply: AnyReply) -> tuple[int, int]:
+    """Return the weight of a reply, and its rejections of publishes, which count only toward the share."""
     replies = reply.replies if type(reply) is Replies else (reply,)
-    weight = len(replies)
+    weight, rejections = len(replies), 0
     for each in replies:
         if type(each) is Leased:
             weight += len(each.deliveries)
@@ -82,7 +101,11 @@ def _cache_weight(reply: AnyReply) -> int:
             weight += len(each.failed)
         elif type(each) is Resent:
             weight += len(each.outcomes)
-    return weight
+        elif type(each) is PartlyEnqueued:
+            rejections += len(each.keys)
+        elif type(each) is PartEnqueued:
+            rejections += sum([len(part.keys) for part in each.rejected])
+    return weight, rejections
 
 
 _decoder = msgpack.Decoder(list[ProcessRow])
@@ -99,7 +122,8 @@ def _decode(page: bytes) -> Iterator[tuple[int, _ProcessReplies]]:
         known = _ProcessReplies(stored.floor)
         known.last_ms = stored.last_ms
         known.replies = dict(stored.replies)
-        known.weight = sum(map(_cache_weight, known.replies.values()))
+        for reply in known.replies.values():
+            known.count(reply, 1)
         yield stored.origin, known
 
 
@@ -110,10 +134,16 @@ def _due_ms(known: _ProcessReplies) -> int:
 class ReplyCache(ExpiringTable[int, _ProcessReplies]):
     """The cached replies of all processes, least recently used first."""
 
-    __slots__ = ()
+    __slots__ = ("spare_bytes",)
 
     def __init__(self) -> None:
         super().__init__(Table(_PROCESSES_PER_PAGE, _encode), _decode, _due_ms)
+        self.spare_bytes: int | None = None  # See `State.spare_bytes`.
+
+    @property
+    def cost(self) -> int:
+        """The replies of all processes, and the items in them."""
+        return sum([known.cost for known in self.rows.values()])
 
     def replies_of(self, origin: int) -> dict[int, AnyReply]:
         """Return the cached replies to the proposals of the process `origin`, by sequence number, in log order."""
@@ -144,6 +174,9 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
             known.evict_below(meta.answered_below)
         known.last_ms = now_ms
         known.cache_reply(meta.sequence, reply)
+        while self.cost > table_shares.CACHED_REPLIES.rows_max(self.spare_bytes):
+            largest = max(self.rows, key=lambda origin: self.rows[origin].cost)
+            self.rows.get_for_update(largest).evict_lowest_sequence()
 
     def dump(self, expand: Expand = expand_rows) -> object:
         """Dump the cache for comparison.
@@ -157,6 +190,6 @@ class ReplyCache(ExpiringTable[int, _ProcessReplies]):
         """Raise AssertionError if the table is inconsistent."""
         assert len(self.rows) <= limits.REQUEST_ORIGINS_MAX
         for known in self.rows.values():
-            assert known.weight == sum(map(_cache_weight, known.replies.values()))
+            assert known.weight == sum(_weigh(reply)[0] for reply in known.replies.values())
             assert known.weight <= limits.REPLY_WEIGHT_MAX
             assert all(sequence >= known.floor for sequence in known.replies)

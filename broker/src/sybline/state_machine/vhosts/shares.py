@@ -142,6 +142,18 @@ def check_queue_table(state: State, table: table_shares.TableShare, queue: Queue
     return None if fits else Rejected(Reason.LIMIT, table.what, (most,))
 
 
+def check_producer(state: State, user: str, producer: bytes) -> Rejected | None:
+    """Return a rejection if a producer is new, and the table is full of those that may still resend a frame.
+
+    The reserve is for users with few producers, so one user's short-lived ones do not lock out the others.
+    """
+    producers, most = state.producers, state.rows_max(table_shares.PRODUCERS)
+    if len(producers) < most or producers.last_sequence(user, producer) or producers.has_idle(state.now_ms):
+        return None
+    fits = fits_reserve(most, own=producers.counts[user.encode()] + 1, total=len(producers) + 1)
+    return None if fits else Rejected(Reason.LIMIT, table_shares.PRODUCERS.what, (most,))
+
+
 def highest_limit_usage_percent(state: State, vhost: Vhost) -> int:
     """Return a virtual host's highest usage of any cluster-wide limit, as a percentage rounded down."""
     return max([100 * each.used(state, vhost) // each.effective_most(state) for each in ALL])

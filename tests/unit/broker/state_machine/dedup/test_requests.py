@@ -3,9 +3,11 @@
 import pytest
 
 from sybline import limits
+from sybline.state_machine import table_shares
 from sybline.state_machine.commands import LeaseMessages
 from sybline.state_machine.replies import Enqueued, Reason, Rejected
 from tests.support.replicas import Replicas, batch, reason_of
+from tests.support.table_shares import limit_table
 
 ORIGIN = 9
 
@@ -71,6 +73,17 @@ def test_stored_replies_are_bounded_and_evicted_oldest_first(
     answers = [publish(replicas, sequence) for sequence in range(1, 6)]
     assert publish(replicas, 2) == Rejected(Reason.REPLY_FORGOTTEN)
     assert publish(replicas, 3) == answers[2]
+    assert replicas.counts("q") == (5, 0, 0)
+
+
+def test_process_with_the_most_replies_loses_its_oldest_beyond_the_share(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    limit_table(replicas, monkeypatch, table_shares.CACHED_REPLIES, 4)
+    busy = [publish(replicas, sequence) for sequence in range(1, 5)]
+    quiet = publish(replicas, 1, origin=ORIGIN + 1)
+    assert [publish(replicas, 1), publish(replicas, 2)] == [Rejected(Reason.REPLY_FORGOTTEN), busy[1]]
+    assert publish(replicas, 1, origin=ORIGIN + 1) == quiet
     assert replicas.counts("q") == (5, 0, 0)
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from sybline import limits
 from sybline.state_machine.commands import Caller, DeleteUser, Renew
+from sybline.state_machine.dedup import producers
 from sybline.state_machine.replies import AnyReply, Done, Enqueued, KeyRejected, PartlyEnqueued, Reason, Rejected
 from tests.support.replicas import LEASE_MS, Replicas, frame, reason_of
 
@@ -111,6 +112,7 @@ def test_least_recently_used_producer_is_evicted_from_a_full_deduplication_table
     replicas: Replicas, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "PRODUCERS_MAX", 2)
+    monkeypatch.setattr(producers, "RESEND_MS", 0)
     for name, number in ((b"a", 1), (b"b", 1), (b"a", 2), (b"c", 1)):  # `b` is silent for longest
         send(replicas, number, ("q", b"1"), producer=name)
     assert send(replicas, 1, ("q", b"1"), producer=b"a") == Enqueued(0, duplicate=True)

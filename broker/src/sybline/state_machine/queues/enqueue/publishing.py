@@ -103,6 +103,8 @@ def decide_enqueue_frame(state: State, meta: Meta, command: EnqueueFrame) -> Dec
         return earlier
     if _has_idempotency_key(command) and (earlier := reply_to_duplicate(state, command)) is not None:
         return earlier
+    if producer and (rejected := shares.check_producer(state, user, producer)) is not None:
+        return rejected
     vhost = state.vhost_of(command.caller)
     if (uncounted_bytes := header_counting_threshold(state, vhost)) is not None:
         parts = with_header_sizes(parts, command.headers, uncounted_bytes)
