@@ -38,7 +38,7 @@ MESSAGE_STATE_BLOCKED: MessageState
 MESSAGE_STATE_RETAINED: MessageState
 
 class Queue(_message.Message):
-    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream", "expiry_suspended", "flow", "job_defaults", "delayed_exchange", "keeps_only_failures")
+    __slots__ = ("name", "routing_keys", "limits", "dead_letter_queue", "dead_letters_of", "access", "counts", "totals", "consumers", "owner", "options", "policy", "operator_policy", "effective_options", "option_sources", "definition", "stream", "expiry_suspended", "flow", "job_defaults", "delayed_exchange", "keeps_only_failures", "waits")
     class OptionSourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +68,7 @@ class Queue(_message.Message):
     JOB_DEFAULTS_FIELD_NUMBER: _ClassVar[int]
     DELAYED_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     KEEPS_ONLY_FAILURES_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
     name: str
     routing_keys: _containers.RepeatedScalarFieldContainer[str]
     limits: QueueLimits
@@ -90,7 +91,30 @@ class Queue(_message.Message):
     job_defaults: JobDefaults
     delayed_exchange: str
     keeps_only_failures: bool
-    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ..., flow: _Optional[_Union[FlowStatus, _Mapping]] = ..., job_defaults: _Optional[_Union[JobDefaults, _Mapping]] = ..., delayed_exchange: _Optional[str] = ..., keeps_only_failures: _Optional[bool] = ...) -> None: ...
+    waits: Waits
+    def __init__(self, name: _Optional[str] = ..., routing_keys: _Optional[_Iterable[str]] = ..., limits: _Optional[_Union[QueueLimits, _Mapping]] = ..., dead_letter_queue: _Optional[str] = ..., dead_letters_of: _Optional[str] = ..., access: _Optional[_Union[QueueAccess, _Mapping]] = ..., counts: _Optional[_Union[QueueCounts, _Mapping]] = ..., totals: _Optional[_Union[QueueTotals, _Mapping]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., owner: _Optional[_Union[_accounts_pb2.Owner, _Mapping]] = ..., options: _Optional[_Union[QueueOptions, _Mapping]] = ..., policy: _Optional[str] = ..., operator_policy: _Optional[str] = ..., effective_options: _Optional[_Union[QueueOptions, _Mapping]] = ..., option_sources: _Optional[_Mapping[str, str]] = ..., definition: _Optional[_Union[QueueDefinition, _Mapping]] = ..., stream: _Optional[_Union[StreamCounts, _Mapping]] = ..., expiry_suspended: _Optional[bool] = ..., flow: _Optional[_Union[FlowStatus, _Mapping]] = ..., job_defaults: _Optional[_Union[JobDefaults, _Mapping]] = ..., delayed_exchange: _Optional[str] = ..., keeps_only_failures: _Optional[bool] = ..., waits: _Optional[_Union[Waits, _Mapping]] = ...) -> None: ...
+
+class Waits(_message.Message):
+    __slots__ = ("workers", "reasons", "omitted_groups")
+    WORKERS_FIELD_NUMBER: _ClassVar[int]
+    REASONS_FIELD_NUMBER: _ClassVar[int]
+    OMITTED_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    workers: int
+    reasons: _containers.RepeatedCompositeFieldContainer[Wait]
+    omitted_groups: int
+    def __init__(self, workers: _Optional[int] = ..., reasons: _Optional[_Iterable[_Union[Wait, _Mapping]]] = ..., omitted_groups: _Optional[int] = ...) -> None: ...
+
+class Wait(_message.Message):
+    __slots__ = ("kind", "text", "group", "policy")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    text: str
+    group: str
+    policy: str
+    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., group: _Optional[str] = ..., policy: _Optional[str] = ...) -> None: ...
 
 class JobDefaults(_message.Message):
     __slots__ = ("dead_letter_queue", "limits")
@@ -454,14 +478,16 @@ class QueueTotals(_message.Message):
     def __init__(self, published: _Optional[int] = ..., moved_in: _Optional[int] = ..., delivered: _Optional[int] = ..., redelivered: _Optional[int] = ..., acked: _Optional[int] = ..., returned: _Optional[int] = ..., redriven: _Optional[int] = ..., dead_lettered: _Optional[_Mapping[str, int]] = ..., removed: _Optional[_Mapping[str, int]] = ..., refused: _Optional[_Mapping[str, int]] = ..., duplicates: _Optional[int] = ..., trimmed_error_texts: _Optional[int] = ...) -> None: ...
 
 class ListQueuesRequest(_message.Message):
-    __slots__ = ("prefix", "page_size", "page_token")
+    __slots__ = ("prefix", "page_size", "page_token", "with_waits")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WITH_WAITS_FIELD_NUMBER: _ClassVar[int]
     prefix: str
     page_size: int
     page_token: str
-    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+    with_waits: bool
+    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., with_waits: _Optional[bool] = ...) -> None: ...
 
 class ListQueuesResponse(_message.Message):
     __slots__ = ("queues", "next_page_token", "total")
@@ -474,12 +500,18 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
 
 class GetQueueRequest(_message.Message):
-    __slots__ = ("name", "with_consumers")
+    __slots__ = ("name", "with_consumers", "with_waits", "groups", "groups_max")
     NAME_FIELD_NUMBER: _ClassVar[int]
     WITH_CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    WITH_WAITS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_MAX_FIELD_NUMBER: _ClassVar[int]
     name: str
     with_consumers: bool
-    def __init__(self, name: _Optional[str] = ..., with_consumers: _Optional[bool] = ...) -> None: ...
+    with_waits: bool
+    groups: _containers.RepeatedScalarFieldContainer[str]
+    groups_max: int
+    def __init__(self, name: _Optional[str] = ..., with_consumers: _Optional[bool] = ..., with_waits: _Optional[bool] = ..., groups: _Optional[_Iterable[str]] = ..., groups_max: _Optional[int] = ...) -> None: ...
 
 class GetQueueResponse(_message.Message):
     __slots__ = ("queue",)
@@ -1287,6 +1319,26 @@ class ConfigureScheduleRequest(_message.Message):
 class ConfigureScheduleResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class RunScheduleRequest(_message.Message):
+    __slots__ = ("name", "schedule", "due_at_ms")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    DUE_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    schedule: str
+    due_at_ms: int
+    def __init__(self, name: _Optional[str] = ..., schedule: _Optional[str] = ..., due_at_ms: _Optional[int] = ...) -> None: ...
+
+class RunScheduleResponse(_message.Message):
+    __slots__ = ("due_at_ms", "status", "text")
+    DUE_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    due_at_ms: int
+    status: str
+    text: str
+    def __init__(self, due_at_ms: _Optional[int] = ..., status: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
 
 class ForgetScheduleRequest(_message.Message):
     __slots__ = ("name", "schedule")

@@ -134,6 +134,10 @@ class QueuesStub:
                 '/sybline.v1.Queues/ConfigureSchedule',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleResponse.FromString)
+        self.RunSchedule = channel.unary_unary(
+                '/sybline.v1.Queues/RunSchedule',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.RunScheduleRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.RunScheduleResponse.FromString)
         self.ForgetSchedule = channel.unary_unary(
                 '/sybline.v1.Queues/ForgetSchedule',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ForgetScheduleRequest.SerializeToString,
@@ -400,6 +404,14 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RunSchedule(self, request, context):
+        """Ask the schedulers for one extra run of a periodic job, or ask what has become of one. A request joins one that still
+        waits. Send the header syb-idempotency-key to make a retry safe. Needs CreateQueue on the queue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ForgetSchedule(self, request, context):
         """Forget a periodic job, with its counts and its pause. A running scheduler adds it again. Needs CreateQueue.
         """
@@ -610,6 +622,11 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.ConfigureSchedule,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.ConfigureScheduleResponse.SerializeToString,
+            ),
+            'RunSchedule': grpc.unary_unary_rpc_method_handler(
+                    servicer.RunSchedule,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.RunScheduleRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.RunScheduleResponse.SerializeToString,
             ),
             'ForgetSchedule': grpc.unary_unary_rpc_method_handler(
                     servicer.ForgetSchedule,
@@ -1432,6 +1449,32 @@ class Queues:
             '/sybline.v1.Queues/ConfigureSchedule',
             sybline_dot_v1_dot_queues__pb2.ConfigureScheduleRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.ConfigureScheduleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def RunSchedule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/RunSchedule',
+            sybline_dot_v1_dot_queues__pb2.RunScheduleRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.RunScheduleResponse.FromString,
             options,
             channel_credentials,
             insecure,
