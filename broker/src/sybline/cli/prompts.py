@@ -5,6 +5,7 @@ import getpass
 import sys
 
 from sybline.cli.arguments import UsageError, require_utf8
+from sybline.conventions.passwords import check_typed_password
 from sybline.util.text import escape_controls
 
 
@@ -13,6 +14,7 @@ def ask_new_password(name: str) -> str:
     if not sys.stdin or not sys.stdin.isatty():
         raise UsageError(f"no new password for {name}: give --new-password-file")
     new = ask_password(f"new password of {name}: ")
+    check_typed_password(new, UsageError)
     if ask_password("repeat the password: ") != new:
         raise UsageError("the passwords do not match; nothing was done")
     return new

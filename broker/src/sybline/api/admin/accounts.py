@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from sybline import limits
 from sybline.api.accounts import AccountMethods
 from sybline.api.admin.access_checks import build_check_access_response, parse_access_check
 from sybline.api.admin.identities import identity_to_proto
@@ -22,14 +23,14 @@ from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error, unknown_user_error
 from sybline.service.errors import call_error
 from sybline.service.gate import Gate, require_token
-from sybline.service.validation import check_role_document, check_user_name, invalid
+from sybline.service.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.service.vhosts import VhostOperations
 from sybline.service.wall_time import measure_ages
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.commands import Permission, RenewSession
+from sybline.state_machine.commands import ChangeRoles, Permission, RenewSession
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import ACT_AS_ROOT, SEE_CLIENTS
@@ -200,6 +201,8 @@ class AccountAdministration:
             for role in request.roles:
                 if role not in known:
                     raise rejection_error(Rejected(Reason.ROLE_NOT_FOUND, role))
+            if ROOT in request.roles and self._machine().decide(call.caller, ACT_AS_ROOT):
+                raise rejection_error(forbidden(Action.ASSIGN_ROLE, ROOT))
         if request.without_password:
             if request.password or request.password_hash:
                 raise invalid(
@@ -232,6 +235,19 @@ class AccountAdministration:
         request_ = mq_pb2.UnassignRoleRequest(username=request.username, role=request.role)
         await self._accounts.unassign_role(call, request_)
         return b""
+
+    async def change_roles(self, call: Call, request: pb.ChangeRolesRequest) -> bytes:
+        """Assign and unassign roles in one step, and return the roles that the user then has."""
+        check_user_name(request.username)
+        for field, names in (("assign", request.assign), ("unassign", request.unassign)):
+            if len(names) > limits.ROLES_PER_USER_MAX:
+                raise invalid(field, "a user may have at most {} roles", limits.ROLES_PER_USER_MAX)
+            for name in names:
+                check_role_name(name, field=field)
+        command = ChangeRoles(call.caller, request.username, tuple(request.assign), tuple(request.unassign))
+        await self._changes.change_user(call, command, Action.ASSIGN_ROLE)
+        user = self._machine().vhost(call.caller.vhost).user(request.username)
+        return pb.ChangeRolesResponse(roles=user.roles if user else ()).SerializeToString()
 
     async def set_user_tags(self, call: Call, request: pb.SetUserTagsRequest) -> bytes:
         """Replace the tags of a user."""

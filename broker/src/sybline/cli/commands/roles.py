@@ -129,7 +129,7 @@ async def _delete_role(client: MemberClient, arguments: Namespace) -> CommandRes
 async def _list_sessions(client: MemberClient, arguments: Namespace) -> CommandResult:
     request = pb.ListSessionsRequest(username=arguments.name, with_channels=True)
     found = await list_all(client.call, "Accounts.ListSessions", request, pb.ListSessionsResponse())
-    rows: list[tuple[str, ...]] = [("USER", "SESSION", "LAST USED", "EXPIRES IN", "UNACKED")]
+    rows: list[tuple[str, ...]] = [("USER", "SESSION", "LAST WRITE", "EXPIRES IN", "UNACKED")]
     for each in found.sessions:
         held = (
             ", ".join(f"{one.messages:,} of {one.queue} for {format_duration(one.held_ms)}" for one in each.held) or "-"

@@ -1,26 +1,24 @@
 """`sybline users …`: the users of a running cluster, their passwords, and what they may do."""
 
 from argparse import Namespace
-from contextlib import suppress
 from typing import Any, Final
 
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.command_groups import PREFIX, CommandGroup, argument, repeatable
 from sybline.cli.commands import identities
-from sybline.cli.commands.roles import find_role, format_regex_permissions
-from sybline.cli.commands.vhosts import find_vhost
+from sybline.cli.commands.roles import format_regex_permissions
 from sybline.cli.credentials import load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table, with_owner_column, without_empty_columns
 from sybline.cli.prompts import ask_new_password
 from sybline.client.listing import list_all
+from sybline.console.user_changes import UserChanges
 from sybline.conventions.exchange_kinds import PREDECLARED, kind_from_proto
-from sybline.conventions.role_names import per_user_role_name
 from sybline.conventions.user_grants import CELERY_DIRECT, CELERY_EXTRAS, EXTRAS, expand_grants
 from sybline.util.shell import format_command, operand_words
 from sybline.util.text import escape_controls, trim_path
 from sybline.v1 import accounts_pb2 as pb
-from sybline.v1 import admin_pb2, exchanges_pb2, mq_pb2
+from sybline.v1 import exchanges_pb2
 
 USERS: Final = CommandGroup("""\
 examples:
@@ -79,7 +77,6 @@ _PERMISSIONS: Final = (
         "--dramatiq", metavar="QUEUE", help="queue on which the user may send and run dramatiq jobs; repeatable"
     ),
 )
-_OWN_PASSWORD: Final = "ChangePassword"  # noqa: S105 - an action, not a secret
 _DENY_ROLE: Final = "DENY"  # the role that forbids everything, whatever other roles allow
 
 
@@ -106,6 +103,10 @@ def _read_new_password(arguments: Namespace) -> None:
         arguments.new_password = ""
         return
     arguments.new_password = ask_new_password(arguments.name) if path is None else load_secret(path)
+
+
+def _changes(client: MemberClient) -> UserChanges:
+    return UserChanges(client.call_with_retries, client.access.vhost, CommandFailed, CommandFailed)
 
 
 @USERS.command("list", "list users with their roles, expressions, tags and sessions", PREFIX)
@@ -141,73 +142,23 @@ async def _list_users(client: MemberClient, arguments: Namespace) -> CommandResu
 )
 async def _create_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Create a user with its roles. The permissions of its other flags go into a personal role."""
-    own = await _create_personal_role(client, arguments) if expand_grants(vars(arguments)) else ()
     request = pb.CreateUserRequest(
         username=arguments.name,
         password=arguments.new_password,
-        roles=(*arguments.role, *own),
+        roles=arguments.role,
         without_password=arguments.without_password,
     )
-    try:
-        response = await client.call_with_retries("Accounts.CreateUser", request)
-    except CallFailed:
-        for role in own:
-            with suppress(CallFailed):  # members reject this if the user was created after all
-                await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role))
-        raise
-    if not request.roles:
-        return CommandResult(
-            response, f"user {arguments.name} has no permissions yet: use `users assign` or `users allow`"
-        )
-    return CommandResult(response, f"user {arguments.name} has the roles {', '.join(request.roles)}")
+    roles = await _changes(client).create(request, vars(arguments))
+    has = f"the roles {', '.join(roles)}" if roles else "no permissions yet: use `users assign` or `users allow`"
+    return CommandResult(pb.CreateUserResponse(), f"user {arguments.name} has {has}")
 
 
 @USERS.command("allow", "grant a user permission to publish or consume", _NAME, *_PERMISSIONS)
 async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not expand_grants(vars(arguments)):
         raise CommandFailed("nothing to allow: give --producer or --consumer, or --celery or --dramatiq")
-    role = await _personal_role_name(client, arguments.name)
-    found = await find_role(client, role)
-    if found is not None and not found.users and role != per_user_role_name(arguments.name):
-        found = None  # A deleted virtual host of this name may have left it.
-    await _grant_in_personal_role(client, arguments, role, found)
-    request = pb.AssignRoleRequest(username=arguments.name, role=role)
-    response = await client.call_with_retries("Accounts.AssignRole", request)
-    return CommandResult(response, f"user {arguments.name} has the permission through the role {role}")
-
-
-async def _find_user(client: MemberClient, name: str) -> pb.User | None:
-    listed: pb.ListUsersResponse = await client.call("Accounts.ListUsers", pb.ListUsersRequest(prefix=name))
-    return next((user for user in listed.users if user.name == name), None)
-
-
-async def _create_personal_role(client: MemberClient, arguments: Namespace) -> tuple[str]:
-    """Create the personal role of a user that does not exist yet, and return its name.
-
-    If the role is left over from a deleted user of the same name, its permissions are replaced.
-    """
-    if await _find_user(client, arguments.name) is not None:
-        raise CommandFailed(f"user {arguments.name} exists; `sybline users allow` adds permissions")
-    role = await _personal_role_name(client, arguments.name)
-    await _grant_in_personal_role(client, arguments, role, None)
-    return (role,)
-
-
-async def _personal_role_name(client: MemberClient, user: str) -> str:
-    """Return the name of a user's personal role. Roles are global, so the name differs for each virtual host."""
-    name = client.access.vhost
-    vhost = await find_vhost(client, name) if name else None
-    return per_user_role_name(user, "" if vhost is not None and vhost.is_default else name)
-
-
-async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, name: str, role: pb.Role | None) -> None:
-    """Grant the requested permissions in a user's personal role, creating it if `role` is None."""
-    rights = {right.action: right for right in role.rights} if role is not None else {}
-    for action, entities in expand_grants(vars(arguments)).items():
-        right = rights.setdefault(action, pb.Right(action=action))
-        right.allow.extend(entity for entity in entities if entity not in right.allow)
-    rights.setdefault(_OWN_PASSWORD, pb.Right(action=_OWN_PASSWORD, allow=["*"]))
-    await client.call_with_retries("Accounts.PutRole", pb.PutRoleRequest(name=name, rights=rights.values()))
+    role = await _changes(client).allow(arguments.name, vars(arguments))
+    return CommandResult(pb.AssignRoleResponse(), f"user {arguments.name} has the permission through the role {role}")
 
 
 @USERS.command(
@@ -218,14 +169,8 @@ async def _grant_in_personal_role(client: MemberClient, arguments: Namespace, na
     confirm="Delete user {name}?",
 )
 async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Delete a user. Its personal roles are deleted too, unless other users have them."""
-    response = await client.call_with_retries("Accounts.DeleteUser", pb.DeleteUserRequest(username=arguments.name))
-    own = per_user_role_name(arguments.name)
-    listed = await list_all(client.call, "Accounts.ListRoles", pb.ListRolesRequest(prefix=own), pb.ListRolesResponse())
-    for role in listed.roles:
-        if not role.users and role.name == per_user_role_name(arguments.name, role.name.partition("/")[2]):
-            await client.call_with_retries("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
-    return CommandResult(response, f"user {arguments.name} is deleted")
+    remark = await _changes(client).delete(arguments.name)
+    return CommandResult(pb.DeleteUserResponse(), f"user {arguments.name} is deleted{remark}")
 
 
 @USERS.command(
@@ -238,12 +183,10 @@ async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandRes
 )
 async def _set_password(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Change a user's password. Changing the logged-in user's own password also sends the old one, as required."""
-    name, password, access = arguments.name, arguments.new_password, client.access
-    if name == access.user and access.password:
-        change = mq_pb2.ChangeCredentials(username=name, oldPassword=access.password, newPassword=password)
-        response = await client.call("ChangePassword", change)
-    else:
-        response = await client.call("SetPassword", admin_pb2.SetPasswordRequest(username=name, password=password))
+    name, access = arguments.name, client.access
+    old_password = access.password if name == access.user else ""
+    changes = UserChanges(client.call, "", CommandFailed, CommandFailed)  # After the change, a new login would fail.
+    response = await changes.set_password(name, arguments.new_password, old_password=old_password)
     return CommandResult(response, f"{name} has a new password")
 
 
@@ -335,17 +278,16 @@ def _cleared_permissions_result(client: MemberClient, response: Any, user: str, 
         "tags",
         nargs="*",
         metavar="TAG",
-        help="management, policymaker, monitoring, administrator or impersonator; others are only stored",
+        help="management, policymaker, monitoring, administrator or impersonator; others are only stored, or rejected if they look mistyped",
     ),
     in_vhost=False,
 )
 async def _set_tags(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not all(arguments.tags):  # as an unset shell variable leaves it
         raise UsageError("a tag must not be empty; to remove all tags, pass no tags")
-    request = pb.SetUserTagsRequest(username=arguments.name, tags=arguments.tags)
-    response = await client.call_with_retries("Accounts.SetUserTags", request)
+    remark = await _changes(client).set_tags(arguments.name, arguments.tags)
     tags = f"the tags {', '.join(arguments.tags)}" if arguments.tags else "no tags"
-    return CommandResult(response, f"user {arguments.name} has {tags}")
+    return CommandResult(pb.SetUserTagsResponse(), f"user {arguments.name} has {tags}{remark}")
 
 
 USERS.command(

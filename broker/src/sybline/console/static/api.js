@@ -11,6 +11,7 @@ const LISTED_AT_ONCE = 4; // Virtual hosts. A browser opens only six connections
 const CHECKS_MAX = 100; // In one call.
 let user = NOBODY;
 let verdicts = new Map();
+let deniedElsewhere = new Map(); // As `user.denied`, by virtual host.
 let supervisor = null;
 
 /**
@@ -37,14 +38,16 @@ export async function parse(response) {
 
 const USED = `used ${BASE}`;
 const IDLE_MS = 1_800_000; // A session with a password ends after this time, by default.
+const RENEW_MS = 60_000; // Between two renewals, unless sessions are short.
+let renewedMs = 0;
 let refreshing = null;
 let refreshProblem = "";
 
 /** Note that a person is at the console. All tabs share one login. */
-export const noteUse = () => localStorage.setItem(USED, Date.now());
+const noteUse = () => localStorage.setItem(USED, Date.now());
 
 /** Return for how long nobody has used any tab. */
-export const idleMs = () => Date.now() - Number(localStorage.getItem(USED));
+const idleMs = () => Date.now() - Number(localStorage.getItem(USED));
 
 async function refresh() {
   refreshProblem = "";
@@ -114,12 +117,16 @@ async function loadUser() {
   // Without a leader, no member can identify the user. The cached response still decides which pages to show.
   user = { ...NOBODY, ...JSON.parse(localStorage.getItem(ME)) };
   verdicts = new Map();
+  deniedElsewhere = new Map();
   if (user.username) refreshProblem = "";
   return user.username;
 }
 
 /** Return the name of the user who is logged in. */
 export const me = () => user.username;
+
+/** Return the id of its session. */
+export const mySession = () => user.session;
 
 /** Return the name of the cluster, or "" if no member has reported it yet. */
 export const clusterName = () => user.cluster;
@@ -137,7 +144,17 @@ export const canShowAll = () => user.vhosts.length > 1;
 export const showsAll = () => canShowAll() && !namedVhost() && !namedObject();
 
 /** Fetch a listing of the virtual hosts that the page shows. */
-export const fetchListing = (what) => fetchData(what, { all: showsAll() });
+export const fetchListing = async (what) => (await Promise.all([fetchData(what, { all: showsAll() }), loadDenials()]))[0];
+
+/** Ask for the user's permissions in the other virtual hosts that the page shows. ROOT applies in all of them. */
+async function loadDenials() {
+  if (!showsAll() || user.roles?.includes("ROOT")) return;
+  const known = deniedElsewhere,
+    open = user.vhosts.filter(({ name, is_default: isDefault }) => !isDefault && !known.has(name));
+  const load = async ({ name }) => known.set(name, (await call("Accounts/WhoAmI", { with_denied: true }, name)).denied);
+  // The page's own call reports an error, and its next poll asks again.
+  while (open.length) await Promise.allSettled(open.splice(0, LISTED_AT_ONCE).map(load));
+}
 
 /**
  * Call `list(vhost)` for each virtual host that the page shows, and return all entries, each with its `vhost`. One that
@@ -146,6 +163,7 @@ export const fetchListing = (what) => fetchData(what, { all: showsAll() });
 export async function listInVhosts(list) {
   const listIn = async (vhost) => (await list(vhost)).map((entry) => ({ ...entry, vhost }));
   if (!showsAll()) return listIn(namedVhost());
+  await loadDenials();
   const open = user.vhosts.map((each) => (each.is_default ? "" : each.name)),
     results = [];
   while (open.length) results.push(...(await Promise.allSettled(open.splice(0, LISTED_AT_ONCE).map(listIn))));
@@ -186,27 +204,46 @@ export const loginProblem = () => refreshProblem;
 /** Forget the user, but not the cluster. */
 export const forget = () => localStorage.setItem(ME, JSON.stringify({ ...NOBODY, cluster: user.cluster }));
 
-/** Renew the session. If it has expired, the pages notice at their next poll. */
-export const renew = () => send("call/Accounts/RenewSession", { method: "POST" }).catch(() => {});
+/** Renew the session of a person who is at the console. If it has expired, the pages notice at their next poll. */
+export function keepLoggedIn() {
+  noteUse();
+  if (!user.username || Date.now() - renewedMs < Math.min(RENEW_MS, user.token_ends_in_ms / 4)) return;
+  renewedMs = Date.now();
+  send("call/Accounts/RenewSession", { method: "POST" }).catch(() => (renewedMs = 0));
+}
+
+const keyOfQuestion = (vhost, question) => JSON.stringify([vhost, ...question]);
 
 /** Ask a member for the verdicts that `can` will need on this page. Each question is a list of its arguments. */
-export async function loadVerdicts(questions) {
+export async function loadVerdicts(questions, vhost = namedVhost()) {
   const known = verdicts,
-    open = questions.filter((each) => can(each[0]) && !known.has(JSON.stringify(each)));
+    open = questions.filter((each) => canIn(vhost, each[0]) && !known.has(keyOfQuestion(vhost, each)));
   while (open.length) {
     const some = open.splice(0, CHECKS_MAX),
       checks = some.map(([action, entity, target]) => ({ action, entity, target }));
-    const response = await call("Accounts/WhoAmI", { checks }).catch(() => null);
+    const response = await call("Accounts/WhoAmI", { checks }, vhost).catch(() => null);
     if (!response) return; // The page's own call reports the error.
-    some.forEach((each, at) => known.set(JSON.stringify(each), response.verdicts[at]));
+    some.forEach((each, at) => known.set(keyOfQuestion(vhost, each), response.verdicts[at]));
   }
 }
 
-/** Return a member's verdict on (action, name, target), or else whether it allows the action on some name. */
-export const can = (...question) => verdicts.get(JSON.stringify(question)) ?? !user.denied.includes(question[0]);
+/** The same for what `mayTry` will need about listed queues. */
+export async function loadQueueVerdicts(actions, queues) {
+  for (const [vhost, some] of Map.groupBy(queues, (queue) => queue.vhost))
+    if (vhost === namedVhost() || deniedElsewhere.has(vhost))
+      await loadVerdicts(actions.flatMap((action) => some.map(({ name }) => [action, name])), vhost);
+}
 
-/** As `can`, for a listed queue. The permissions in other virtual hosts are not known, so there the members decide. */
-export const mayTry = (action, { name, vhost }) => vhost !== namedVhost() || can(action, name);
+/** Return a member's verdict on (action, name, target), or else whether it allows the action on some name. */
+export const canIn = (vhost, ...question) =>
+  verdicts.get(keyOfQuestion(vhost, question)) ??
+  !(vhost === namedVhost() ? user.denied : deniedElsewhere.get(vhost))?.includes(question[0]);
+
+/** As `canIn`, for the virtual host of the address bar. */
+export const can = (...question) => canIn(namedVhost(), ...question);
+
+/** As `canIn`, for a listed queue. */
+export const mayTry = (action, { name, vhost }) => canIn(vhost, action, name);
 
 /** Return whether the user may do one of the actions, to anything. */
 export const canAny = (actions) => actions.some((action) => can(action));

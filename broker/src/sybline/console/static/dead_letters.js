@@ -1,6 +1,6 @@
 // The dead letters page: the queues that hold dead letters, with their source queues and reasons.
-import { namedVhost, pathOf } from "./address.js";
-import { fetchListing, hasJobs, loadVerdicts, mayTry, noteJobs, vhostOf } from "./api.js";
+import { pathOf } from "./address.js";
+import { fetchListing, hasJobs, loadQueueVerdicts, mayTry, noteJobs, vhostOf } from "./api.js";
 import { age, button, count, filterBox, h, setText } from "./dom.js";
 import { steadily, update, watch } from "./live.js";
 import { countRedrivable, redriveDialog } from "./redrive.js";
@@ -122,8 +122,7 @@ export function deadLettersPage(main) {
   async function countShown() {
     if (isCounting) return;
     isCounting = true;
-    const here = shown.flatMap(({ name, vhost }) => (vhost === namedVhost() ? name : []));
-    await loadVerdicts(["PeekQueue", "RedriveQueue"].flatMap((action) => here.map((name) => [action, name])));
+    await loadQueueVerdicts(["PeekQueue", "RedriveQueue"], shown);
     redraw();
     for (let next; rows.isConnected && (next = shown.find(isStale)); ) await countReasons(next);
     isCounting = false;

@@ -8,12 +8,10 @@ import {
   hasJobs,
   hasVhost,
   identify,
-  idleMs,
+  keepLoggedIn,
   knownVhosts,
   loadVerdicts,
   me,
-  noteUse,
-  renew,
   send,
   showsAll,
 } from "./api.js";
@@ -35,7 +33,7 @@ import { schedulesPage } from "./schedules.js";
 import { searchPage } from "./search.js";
 import { searchBox } from "./search_box.js";
 import { sessionsPage } from "./sessions.js";
-import { usersPage } from "./users.js";
+import { changeOwnPassword, usersPage } from "./users.js";
 import { vhostSelector, vhostsPage } from "./vhosts.js";
 import { speakOfJobs } from "./words.js";
 
@@ -68,7 +66,6 @@ const LISTS = ["jobs", "exchanges", "policies", "dead-letters", "schedules"];
 // What the page of a queue or an exchange asks about its name.
 const ASKED = "PeekQueue PurgeQueue RedriveQueue CreateQueue DeleteQueue AddRoutingKey DeleteRoutingKey".split(" ");
 const PAGES_OF_ONE = { queues: queuePage, exchanges: exchangePage };
-const RENEW_MS = 300_000;
 const main = document.getElementById("main");
 const nav = document.getElementById("nav");
 const cluster = document.getElementById("cluster");
@@ -95,6 +92,7 @@ const drawFoot = (user) =>
   h(
     "div.foot",
     button([icon("theme"), h("span", "Light or dark")], flipTheme, "quiet"),
+    can("ChangePassword") && button([icon("users"), h("span", "Change password")], changeOwnPassword, "quiet"),
     button([icon("leave"), h("span", `Log out ${user}`)], logOut, "quiet"),
   );
 
@@ -176,6 +174,8 @@ async function show() {
   main.append(drawFoot(user));
 }
 
+const begin = () => show().then(keepLoggedIn);
+
 function askLogin() {
   closeDialog();
   leave();
@@ -183,7 +183,7 @@ function askLogin() {
   main.replaceChildren();
   setTitle("Log in");
   put(cluster);
-  loginPage(main, show);
+  loginPage(main, begin);
 }
 
 document.addEventListener("click", (event) => {
@@ -201,11 +201,8 @@ document.addEventListener("keydown", (event) => {
   }
   if (event.key === "d") flipTheme();
 });
-noteUse();
-for (const what of ["pointerdown", "keydown"]) addEventListener(what, noteUse);
-setInterval(() => {
-  if (idleMs() < RENEW_MS) renew();
-}, RENEW_MS);
+keepLoggedIn();
+for (const what of ["pointerdown", "keydown", "wheel"]) addEventListener(what, keepLoggedIn, { passive: true });
 addEventListener("popstate", closeDialog);
 addEventListener("popstate", show);
 addEventListener("moved", async () => {
@@ -216,4 +213,4 @@ addEventListener("moved", async () => {
 addEventListener("outdated", show);
 addEventListener("jobs", () => nav.hasChildNodes() && drawNavigation(me()));
 addEventListener("login", askLogin);
-finishSignOn().then(show);
+finishSignOn().then(begin);

@@ -1,6 +1,6 @@
 // RabbitMQ's permissions on the users page: the three expressions, topic permissions and tags.
-import { call } from "./api.js";
-import { ask, clusterCommand, command, listed } from "./dialog.js";
+import { call, knownVhosts, vhostName } from "./api.js";
+import { ask, clusterCommand, listed } from "./dialog.js";
 import { button, h } from "./dom.js";
 
 const SIDES = ["configure", "write", "read"];
@@ -8,6 +8,13 @@ const TOPIC_SIDES = ["write", "read"];
 const pick = (values, keys) => Object.fromEntries(keys.map((key) => [key, values[key]]));
 const words = (values, sides) => sides.map((side) => values[side] || "^$"); // Commands take no empty argument.
 const show = (values, sides) => sides.flatMap((side) => [`${side} `, h("code", values[side] || "^$"), " "]);
+
+/** Name the virtual host of a user's entry, as the end of a title or a result, if there are several. */
+export const inVhost = ({ vhost }) => (knownVhosts().length > 1 ? ` in the virtual host ${vhost || vhostName()}` : "");
+
+/** Return the command `sybline users WHAT` for a user's entry in one virtual host. */
+export const userCommand = (what, { name, vhost }, ...parts) =>
+  clusterCommand(`users ${what}`, name, ...parts, ["--vhost", vhost]);
 
 /** Return the lines that show a user's expressions, or those that one of its roles was translated from. */
 export function showPermissions(user, roles, mayChange) {
@@ -36,7 +43,7 @@ export function changePermissions(user) {
   const username = user.name;
   const field = (name, label, hint) => ({ name, label, hint, value: user.permissions?.[name] });
   ask({
-    title: `Permissions of ${username}`,
+    title: `Permissions of ${username}${inVhost(user)}`,
     text: "Regular expressions for the names of queues and exchanges, as in RabbitMQ. An empty one allows nothing.",
     fields: [
       field("configure", "Configure", "declare and delete; .* matches every name"),
@@ -47,12 +54,12 @@ export function changePermissions(user) {
     action: "Save",
     shown: (given) =>
       given.clear
-        ? command("users clear-permissions", username)
-        : command("users set-permissions", username, ...words(given, SIDES)),
+        ? userCommand("clear-permissions", user)
+        : userCommand("set-permissions", user, ...words(given, SIDES)),
     async run(given) {
-      if (given.clear) await call("Accounts/ClearPermissions", { username });
-      else await call("Accounts/SetPermissions", { username, permissions: pick(given, SIDES) });
-      return `The permissions of ${username} are ${given.clear ? "removed" : "saved"}.`;
+      if (given.clear) await call("Accounts/ClearPermissions", { username }, user.vhost);
+      else await call("Accounts/SetPermissions", { username, permissions: pick(given, SIDES) }, user.vhost);
+      return `The permissions of ${username}${inVhost(user)} are ${given.clear ? "removed" : "saved"}.`;
     },
   });
 }
@@ -62,7 +69,7 @@ export function changeTopic(user, topic) {
   const username = user.name;
   const exchangeOf = (given) => topic?.exchange ?? given.exchange;
   ask({
-    title: `Topic permissions of ${username}${topic ? ` on ${topic.exchange}` : ""}`,
+    title: `Topic permissions of ${username}${topic ? ` on ${topic.exchange}` : ""}${inVhost(user)}`,
     text: "Regular expressions that restrict its routing keys on a topic exchange. They may use {username} and {vhost}.",
     fields: [
       ...(topic ? [] : [{ name: "exchange", label: "Exchange", required: true }]),
@@ -73,14 +80,14 @@ export function changeTopic(user, topic) {
     action: "Save",
     shown: (given) =>
       given.clear
-        ? command("users clear-topic-permissions", username, topic.exchange)
-        : command("users set-topic-permissions", username, exchangeOf(given) || "EXCHANGE", ...words(given, TOPIC_SIDES)),
+        ? userCommand("clear-topic-permissions", user, topic.exchange)
+        : userCommand("set-topic-permissions", user, exchangeOf(given) || "EXCHANGE", ...words(given, TOPIC_SIDES)),
     async run(given) {
       const exchange = exchangeOf(given),
         permissions = { exchange, ...pick(given, TOPIC_SIDES) };
-      if (given.clear) await call("Accounts/ClearTopicPermissions", { username, exchange });
-      else await call("Accounts/SetTopicPermissions", { username, permissions });
-      return `${username} is ${given.clear ? "no longer " : ""}restricted on ${exchange}.`;
+      if (given.clear) await call("Accounts/ClearTopicPermissions", { username, exchange }, user.vhost);
+      else await call("Accounts/SetTopicPermissions", { username, permissions }, user.vhost);
+      return `${username} is ${given.clear ? "no longer " : ""}restricted on ${exchange}${inVhost(user)}.`;
     },
   });
 }
@@ -94,8 +101,8 @@ export function changeTags(user) {
     action: "Save",
     shown: ({ tags }) => clusterCommand("users set-tags", user.name, ...listed(tags)),
     async run({ tags }) {
-      await call("Accounts/SetUserTags", { username: user.name, tags: listed(tags) });
-      return `The tags of ${user.name} are saved.`;
+      const { remark } = await call("Users/SetTags", { username: user.name, tags: listed(tags) });
+      return `The tags of ${user.name} are saved${remark}.`;
     },
   });
 }

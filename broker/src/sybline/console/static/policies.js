@@ -1,6 +1,6 @@
 // The policies page: the policies and operator policies of one virtual host, or of all.
 import { namedVhost } from "./address.js";
-import { call, can, listInVhosts, vhostOf } from "./api.js";
+import { call, can, canIn, listInVhosts, vhostOf } from "./api.js";
 import { ask, clusterCommand, NEW_NAME } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
 import { update, watch } from "./live.js";
@@ -12,9 +12,8 @@ const COLUMNS = { Policy: "", Pattern: "", "Applies to": "wide", Priority: "n wi
 
 const kindOf = ({ operator }) => (operator ? "operator policy" : "policy");
 
-/** The permissions in other virtual hosts are not known here, so there the members decide. */
 const mayChange = ({ operator }, vhost = namedVhost()) =>
-  operator ? can("ManageCluster") : vhost !== namedVhost() || can("ChangePolicies");
+  operator ? can("ManageCluster") : canIn(vhost, "ChangePolicies");
 
 /** Open the dialog for a new policy, or for one that exists. */
 function edit(policy, vhost = namedVhost()) {

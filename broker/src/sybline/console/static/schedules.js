@@ -1,6 +1,6 @@
 // The schedules page: the periodic jobs of one virtual host, or of all.
 import { link, pathOf } from "./address.js";
-import { call, can, listAll, listInVhosts, vhostOf } from "./api.js";
+import { call, listAll, listInVhosts, loadQueueVerdicts, mayTry, vhostOf } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { age, button, count, h, setText, table } from "./dom.js";
 import { update, watch } from "./live.js";
@@ -8,6 +8,7 @@ import { pathOfWideSearch, term } from "./scan.js";
 
 const SHOWN_MAX = 500;
 const OVERVIEW_MAX = 5;
+const RUN_POLL_MS = 500;
 const COLUMNS = {
   Schedule: "",
   Queue: "wide",
@@ -26,6 +27,7 @@ const ACTIONS = {
 };
 const TIME = new Intl.DateTimeFormat("en", { dateStyle: "medium", timeStyle: "long", hourCycle: "h23" });
 const keyOf = ({ vhost, queue, name }) => JSON.stringify([vhost, queue, name]);
+const queueOf = ({ queue, vhost }) => ({ name: queue, vhost });
 const formatTime = (ms) => (Number(ms) ? TIME.format(Number(ms)) : "–");
 
 function actionButton(action, { queue, name, vhost }) {
@@ -42,6 +44,25 @@ function actionButton(action, { queue, name, vhost }) {
       },
     });
   return button(action, open);
+}
+
+function runNow({ queue, name, vhost }) {
+  const request = { name: queue, schedule: name };
+  ask({
+    title: `Run schedule ${name} now`,
+    text: "A scheduler sends one extra run, even if the schedule is paused. The regular runs keep their times.",
+    action: "Run now",
+    shown: () => clusterCommand("schedules run-now", queue, name, ["--vhost", vhost]),
+    async run(_, say) {
+      let run = await call("Queues/RunSchedule", request, vhost);
+      while (run.status === "waiting" && say("Waiting for a scheduler. Closing this dialog does not cancel the run.")) {
+        await new Promise((resolve) => setTimeout(resolve, RUN_POLL_MS));
+        run = await call("Queues/RunSchedule", { ...request, due_at_ms: run.due_at_ms }, vhost);
+      }
+      if (run.status !== "sent") throw new Error(`${name}: ${run.text}.`);
+      return `${name}: ${run.text}.`;
+    },
+  });
 }
 
 /** Return what is wrong with a schedule, or "". */
@@ -88,7 +109,13 @@ const drawRow = (each) =>
     [each.last_run_at_ms, each.next_run_at_ms].map((ms) => h("td.wide", formatTime(ms))),
     [each.runs, each.skipped, each.gaps].map((number) => h("td.n.wide", count(Number(number)))),
     h("td.text", status(each)),
-    h("td.do", can("CreateQueue") && actionsOf(each).map((action) => actionButton(action, each))),
+    h(
+      "td.do.many",
+      mayTry("CreateQueue", queueOf(each)) && [
+        button("Run now", () => runNow(each)),
+        ...actionsOf(each).map((action) => actionButton(action, each)),
+      ],
+    ),
   );
 
 async function listSchedules(fields) {
@@ -129,7 +156,11 @@ export function schedulesPage(main) {
     note = h("p.none");
   main.append(h("header.head", h("h1", "Schedules")), h("section.card.table.dense", table(COLUMNS, rows), note));
   return watch(
-    () => listSchedules({}),
+    async () => {
+      const found = await listSchedules({});
+      await loadQueueVerdicts(["CreateQueue"], found.schedules.slice(0, SHOWN_MAX).map(queueOf));
+      return found;
+    },
     ({ schedules, total }) => {
       update(rows, schedules.slice(0, SHOWN_MAX).map(drawRow));
       setText(note, describeTotal(total));

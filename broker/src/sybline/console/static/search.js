@@ -1,6 +1,6 @@
 // The page that searches all queues. It forgives what a person leaves out, so it changes only rows that it shows.
-import { go, namedVhost } from "./address.js";
-import { fetchListing, loadVerdicts, mayTry, vhostOf } from "./api.js";
+import { go } from "./address.js";
+import { fetchListing, loadQueueVerdicts, mayTry, vhostOf } from "./api.js";
 import { button, clock, count, h, put, setText } from "./dom.js";
 import { historySearch } from "./job_runs.js";
 import { BODY_BYTES, messageList } from "./message_list.js";
@@ -39,7 +39,7 @@ const hasFailed = ({ origin }, { dead_letter: letter }) =>
 export async function listFilledQueues() {
   const queues = (await fetchListing("queues")).queues.filter((queue) => sizeOf(queue) || queue.has_history);
   queues.sort((one, other) => sizeOf(one) - sizeOf(other));
-  await loadVerdicts(queues.filter(({ vhost }) => vhost === namedVhost()).map(({ name }) => ["PeekQueue", name]));
+  await loadQueueVerdicts(["PeekQueue"], queues);
   return queues;
 }
 
@@ -124,7 +124,7 @@ function queueSearch(queue, plan, resume) {
 
   async function draw(messages) {
     if (!list) {
-      if (vhost === namedVhost()) await loadVerdicts(["PurgeQueue", "RedriveQueue"].map((action) => [action, name]));
+      await loadQueueVerdicts(["PurgeQueue", "RedriveQueue"], [{ name, vhost }]);
       list = messageList(queue, () => {
         begin();
         resume();

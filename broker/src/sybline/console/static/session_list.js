@@ -1,5 +1,5 @@
 // What the pages of sessions and of connections share: the list of sessions, and ending one.
-import { call, can, listAll, showsAll, vhostName, vhostOf } from "./api.js";
+import { call, can, listAll, mySession, showsAll, vhostName, vhostOf } from "./api.js";
 import { ask, command } from "./dialog.js";
 import { age, button, count } from "./dom.js";
 import { watch } from "./live.js";
@@ -40,7 +40,8 @@ export const watchSessions = (take, request) =>
 
 function end({ id, username, connection }) {
   const action = connection ? "Close connection" : "End session",
-    consequence = connection ? "Its exclusive queues are deleted." : "The client must log in again.";
+    who = id === mySession() ? "This is your own session, so you" : "The client",
+    consequence = connection ? "Its exclusive queues are deleted." : `${who} must log in again.`;
   ask({
     title: connection ? `Close the connection from ${connection.address}` : `End a session of ${username}`,
     text: `Its unacked messages are requeued without counting as failed attempts. ${consequence}`,

@@ -1,17 +1,23 @@
 // The sessions page: each session's user and unacked messages.
+import { mySession } from "./api.js";
 import { age, count, h, setText, table } from "./dom.js";
 import { update } from "./live.js";
 import { describeUnacked, endButton, watchSessions } from "./session_list.js";
 
-const COLUMNS = { User: "name", Unacked: "", "Last used": "n", "Expires in": "n wide", "": "" };
+const COLUMNS = { User: "", Unacked: "", "Last write": "n", "Expires in": "n wide", "": "" };
 const SHOWN_MAX = 1000;
 
 const drawRow = (session) =>
   h(
     "tr",
     { "data-key": session.id },
-    h("td.name", session.username, session.connection && ` (AMQP, ${session.connection.address})`),
-    h("td", describeUnacked(session.held)),
+    h(
+      "td.text",
+      session.username,
+      session.id === mySession() && h("small.where", "your session"),
+      session.connection && h("small.where", `AMQP, ${session.connection.address}`),
+    ),
+    h("td.text", describeUnacked(session.held)),
     h("td.n", session.connection ? "–" : describeUse(Number(session.used_ms_ago))),
     h("td.n.wide", age(Number(session.ends_in_ms) / 1000)),
     h("td.do", endButton(session)),

@@ -1,10 +1,10 @@
 // The users page: users, roles and their permissions, and an access check.
-import { link } from "./address.js";
+import { link, namedVhost } from "./address.js";
 import { call, can, isCurrentVhost, knownVhosts, listAll, listInVhosts, me, showsAll, vhostName, vhostOf } from "./api.js";
-import { ask, clusterCommand, command, compare, listed } from "./dialog.js";
+import { ask, clusterCommand, command, compare, listed, NEW_NAME } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
 import { update, watch } from "./live.js";
-import { changePermissions, changeTags, changeTopic, showPermissions, showTags } from "./permissions.js";
+import { changePermissions, changeTags, changeTopic, inVhost, showPermissions, showTags, userCommand } from "./permissions.js";
 import { defaultVhostNote } from "./vhosts.js";
 
 const QUESTIONS = [
@@ -15,7 +15,7 @@ const QUESTIONS = [
   ["redrive", "RedriveQueue"],
 ];
 
-const ownRole = (username) => `user.${username}`; // as `sybline users create` names it
+const NEW_PASSWORD = { name: "password", label: "Password", type: "password", required: true };
 const BUILT_IN = { ROOT: "everything", DENY: "nothing" }; // what these allow, whatever actions there are
 const ROLES_NAMED = 12; // in a hint
 
@@ -60,8 +60,8 @@ function describe(rights) {
 }
 
 /**
- * Return the users. `inherited` has the roles that apply here because a user has them in the default virtual host.
- * `places` has its entry in each virtual host that the page shows.
+ * Return the users. `places` has a user's entry in each shown virtual host in which it may do something, or else one.
+ * `inherited` has the roles that apply there because the user has them in the default virtual host.
  */
 async function listUsers() {
   const home = knownVhosts().find((vhost) => vhost.is_default);
@@ -69,26 +69,81 @@ async function listUsers() {
     listInVhosts((vhost) => listAll("Accounts/ListUsers", "users", {}, vhost)),
     home && !isCurrentVhost(home) ? listAll("Accounts/ListUsers", "users", {}, "") : [],
   ]);
-  const everywhere = (roles) =>
-    roles.filter((role) => Object.hasOwn(BUILT_IN, role)).map((role) => `${role} (in all virtual hosts)`);
-  const inherited = new Map(there.map(({ name, roles }) => [name, everywhere(roles)]));
-  return [...Map.groupBy(here, ({ name }) => name)].map(([name, places]) => ({
-    ...(places.find(({ vhost }) => !vhost) ?? places[0]),
-    inherited: inherited.get(name) ?? [],
-    places,
-  }));
+  const homeRoles = new Map((showsAll() ? here.filter(({ vhost }) => !vhost) : there).map((one) => [one.name, one.roles]));
+  const inheritedBy = (name, { vhost }) =>
+    ((vhost && homeRoles.get(name)) || [])
+      .filter((role) => Object.hasOwn(BUILT_IN, role))
+      .map((role) => `${role} (in all virtual hosts)`);
+  const hasAccess = (place) => place.roles.length || place.permissions || place.topic_permissions?.length;
+  return [...Map.groupBy(here, ({ name }) => name)].map(([name, all]) => {
+    const main = all.find(({ vhost }) => !vhost) ?? all[0],
+      places = all.some(hasAccess) ? all.filter(hasAccess) : [main];
+    return { ...main, places: places.map((place) => ({ ...place, inherited: inheritedBy(name, place) })) };
+  });
 }
 
-/** Return what a user may do in each virtual host in which it has a role or permissions. */
-function showAccess({ places, inherited }, known, mayPermit) {
-  const lines = places.flatMap((place) => {
-    const { vhost } = place,
-      roles = [...place.roles, ...inherited].join(", "),
-      permissions = showPermissions(place, known, mayPermit && !(showsAll() && vhost)),
-      where = showsAll() && h("a.place-of", { href: link("users", { vhost: vhostOf(place) }) }, vhostOf(place));
-    return roles || permissions.length ? [h("div", where, roles, permissions)] : [];
+function changeRoles(one, known) {
+  const common = known.map((role) => role.name).filter((role) => !role.startsWith("user."));
+  const hint = `one per line, such as ${common.slice(0, ROLES_NAMED).join(", ")}`;
+  ask({
+    title: `Roles of ${one.name}${inVhost(one)}`,
+    fields: [{ name: "roles", label: "Roles", type: "list", value: one.roles, hint }],
+    action: "Save",
+    shown({ roles: given }) {
+      const { more, less } = compare(one.roles, given);
+      return [
+        ...more.map((role) => userCommand("assign", one, role)),
+        ...less.map((role) => userCommand("unassign", one, role)),
+      ].join(" && ");
+    },
+    async run({ roles: given }) {
+      const { more: assign, less: unassign } = compare(one.roles, given),
+        { roles } = await call("Accounts/ChangeRoles", { username: one.name, assign, unassign }, one.vhost),
+        all = [...roles, ...one.inherited];
+      return `${one.name} has ${all.length ? `the roles ${all.join(", ")}` : "no role"}${inVhost(one)}.`;
+    },
   });
-  return lines.length ? lines : "none";
+}
+
+/** Open the dialog in which anybody changes their own password. */
+export function changeOwnPassword() {
+  ask({
+    title: "Change your password",
+    text: "Your other sessions end.",
+    fields: [
+      { ...NEW_PASSWORD, name: "old", label: "Current password" },
+      { ...NEW_PASSWORD, label: "New password" },
+      { ...NEW_PASSWORD, name: "again", label: "New password again" },
+    ],
+    action: "Change",
+    shown: () => clusterCommand("users set-password", me()),
+    async run({ old, password, again }) {
+      if (password !== again) throw new Error("The new passwords do not match.");
+      await call("Users/SetPassword", { username: me(), password, old_password: old }, "");
+      return "You have a new password.";
+    },
+  });
+}
+
+/** Return the buttons that change what a user may do in the virtual host of its entry. */
+const accessButtons = (place, known, mayPermit) => [
+  can("AssignRole") && can("UnassignRole") && button("Roles", () => changeRoles(place, known)),
+  mayPermit && button("Permissions", () => changePermissions(place)),
+  mayPermit && button("Topics", () => changeTopic(place)),
+];
+
+/** Return what a user may do in one virtual host. With several, each has a line and buttons of its own. */
+function showAccess(place, known, mayPermit, hasButtons) {
+  const roles = [...place.roles, ...place.inherited].join(", "),
+    permissions = showPermissions(place, known, mayPermit);
+  return h(
+    "div",
+    { "data-key": place.vhost },
+    showsAll() && h("a.place-of", { href: link("users", { vhost: vhostOf(place) }) }, vhostOf(place)),
+    roles || (!permissions.length && "none"),
+    permissions,
+    hasButtons && h("div.access", accessButtons(place, known, mayPermit)),
+  );
 }
 
 export function usersPage(main) {
@@ -114,7 +169,7 @@ export function usersPage(main) {
       h("td.name", one.name, one.owner && h("div.soft", `managed by ${one.owner.name}`)),
       h(
         "td",
-        showAccess(one, known, mayPermit),
+        one.places.map((place) => showAccess(place, known, mayPermit, one.places.length > 1)),
         one.tags?.length > 0 && h("div.soft", `tags: ${showTags(one)}`),
         one.identities?.length > 0 &&
           h("div.soft", `identities: ${one.identities.map((each) => each.subject).join(", ")}`),
@@ -122,9 +177,7 @@ export function usersPage(main) {
       h("td.n.wide", String(one.sessions)),
       h(
         "td.do.many",
-        can("AssignRole") && can("UnassignRole") && button("Roles", () => changeRoles(one, known)),
-        mayPermit && button("Permissions", () => changePermissions(one)),
-        mayPermit && button("Topics", () => changeTopic(one)),
+        one.places.length === 1 && accessButtons(one.places[0], known, mayPermit),
         can("AssignRole") && button("Tags", () => changeTags(one)),
         maySetPasswords && one.name !== me() && button("Password", () => setPassword(one)),
         can("DeleteUser") && button("Delete", () => remove(one), "danger"),
@@ -147,11 +200,11 @@ export function usersPage(main) {
 
   function add() {
     ask({
-      title: "New user",
+      title: `New user${inVhost({ vhost: namedVhost() })}`,
       text: "An application user that may only publish and consume as listed.",
       fields: [
-        { name: "username", label: "Name", required: true },
-        { name: "password", label: "Password", type: "password", required: true },
+        { ...NEW_NAME, name: "username" },
+        NEW_PASSWORD,
         {
           name: "publish",
           label: "May publish to",
@@ -168,58 +221,9 @@ export function usersPage(main) {
           ...listed(given.publish).map((key) => ["--producer", key]),
           ...listed(given.consume).map((queue) => ["--consumer", queue]),
         ),
-      async run(given) {
-        const rights = [
-          [["SubmitMessage", "SubmitBatchedMessages"], listed(given.publish)],
-          [["GetMessages", "Ack", "BatchAck"], listed(given.consume)],
-        ].flatMap(([actions, allow]) => (allow.length ? actions.map((action) => ({ action, allow })) : []));
-        const role = ownRole(given.username);
-        const { users: same } = await call("Accounts/ListUsers", { prefix: given.username });
-        if (same.some((one) => one.name === given.username))
-          throw new Error(`The user ${given.username} already exists.`);
-        if (rights.length) await call("Accounts/PutRole", { name: role, rights });
-        try {
-          await call("Accounts/CreateUser", {
-            username: given.username,
-            password: given.password,
-            roles: rights.length ? [role] : [],
-          });
-        } catch (error) {
-          // The member rejects this if the user was created after all.
-          if (rights.length) await call("Accounts/DeleteRole", { name: role }).catch(() => {});
-          throw error;
-        }
-        return `${given.username} may log in now.`;
-      },
-    });
-  }
-
-  function changeRoles(one, known) {
-    const common = known.map((role) => role.name).filter((role) => !role.startsWith(ownRole("")));
-    ask({
-      title: `Roles of ${one.name}`,
-      fields: [
-        {
-          name: "roles",
-          label: "Roles",
-          type: "list",
-          value: one.roles,
-          hint: `one per line, such as ${common.slice(0, ROLES_NAMED).join(", ")}`,
-        },
-      ],
-      action: "Save",
-      shown({ roles: given }) {
-        const { more, less } = compare(one.roles, given);
-        return [
-          ...more.map((role) => command("users assign", one.name, role)),
-          ...less.map((role) => command("users unassign", one.name, role)),
-        ].join(" && ");
-      },
-      async run({ roles: given }) {
-        const { more, less } = compare(one.roles, given);
-        for (const role of more) await call("Accounts/AssignRole", { username: one.name, role });
-        for (const role of less) await call("Accounts/UnassignRole", { username: one.name, role });
-        return `${one.name} has ${listed(given).length ? `the roles ${listed(given).join(", ")}` : "no role"}.`;
+      async run({ username, password, publish, consume }) {
+        await call("Users/Create", { username, password, publish: listed(publish), consume: listed(consume) });
+        return `${username} may log in now.`;
       },
     });
   }
@@ -228,11 +232,11 @@ export function usersPage(main) {
     ask({
       title: `New password for ${one.name}`,
       text: "Its sessions end, so its programs need the new password.",
-      fields: [{ name: "password", label: "Password", type: "password", required: true }],
+      fields: [NEW_PASSWORD],
       action: "Change",
       shown: () => clusterCommand("users set-password", one.name),
       async run({ password }) {
-        await call("Admin/SetPassword", { username: one.name, password });
+        await call("Users/SetPassword", { username: one.name, password });
         return `${one.name} has a new password.`;
       },
     });
@@ -245,7 +249,7 @@ export function usersPage(main) {
       title: role ? `Edit the role ${role.name}` : "New role",
       text: role?.users ? "Changes apply at once to all users with this role." : "",
       fields: [
-        ...(role ? [] : [{ name: "name", label: "Name", required: true }]),
+        ...(role ? [] : [NEW_NAME]),
         { name: "allow", label: "Allows", type: "list", value: linesOf(role?.rights ?? [], "allow"), hint },
         {
           name: "deny",
@@ -295,11 +299,8 @@ export function usersPage(main) {
       danger: true,
       shown: () => clusterCommand("users delete", one.name),
       async run() {
-        await call("Accounts/DeleteUser", { username: one.name });
-        const { roles: known } = await call("Accounts/ListRoles", { prefix: ownRole(one.name) });
-        if (known.some((role) => role.name === ownRole(one.name) && !role.users))
-          await call("Accounts/DeleteRole", { name: ownRole(one.name) });
-        return `${one.name} is deleted.`;
+        const { remark } = await call("Users/Delete", { username: one.name });
+        return `${one.name} is deleted${remark}.`;
       },
     });
   }
@@ -331,7 +332,7 @@ export function usersPage(main) {
   main.append(
     h("header.head", h("h1", "Users"), can("CreateUser") && button("New user", add, "primary")),
     showsAll()
-      ? defaultVhostNote("Changes of roles and permissions, and the check, apply to")
+      ? defaultVhostNote("New users and the check apply to")
       : h("p.soft", { hidden: knownVhosts().length < 2 }, `Users have these roles in the virtual host ${vhostName()}.`),
     h(
       "form.card.question",
