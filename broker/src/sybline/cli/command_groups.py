@@ -78,8 +78,8 @@ class AdminCommand:
 class CommandGroup:
     """A group of subcommands, such as those of `sybline queues`, in declaration order."""
 
-    def __init__(self, examples: str, *, in_vhost: bool = True, alone: Work | None = None) -> None:
-        """`alone` runs if no subcommand is given."""
+    def __init__(self, examples: str, *, in_vhost: bool = True, alone: AdminCommand | None = None) -> None:
+        """`alone` runs if no subcommand is given. Its flag `--queue` takes a word in the subcommand's place."""
         self._alone = alone
         self._examples = examples
         self._in_vhost = in_vhost
@@ -109,10 +109,10 @@ class CommandGroup:
     def add_arguments(self, parser: Any) -> None:
         """Add the commands to the group's parser."""
         parser.epilog = self._examples
-        metavar = "COMMAND" if self._alone is None else "[COMMAND]"
+        metavar = "COMMAND" if self._alone is None else "[COMMAND | QUEUE]"
         actions = parser.add_subparsers(title="commands", metavar=metavar, required=self._alone is None)
         if self._alone is not None:
-            parser.needs_command_first = True
-            AdminCommand(self._alone, may_watch=True, in_vhost=self._in_vhost).add_arguments(parser)
+            parser.needs_command_first, parser.operand = True, "--queue"
+            self._alone.add_arguments(parser)
         for name, text, examples, command in self._commands:
             command.add_arguments(add_command(actions, name, text, examples=examples))

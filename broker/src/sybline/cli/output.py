@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sybline.cli.arguments import choice_kwargs, seconds
 from sybline.util.protobuf_compat import is_repeated
-from sybline.util.text import CONTROLS, escape_controls
+from sybline.util.text import CONTROLS, escape_controls, escape_unprintable
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -155,7 +155,7 @@ def format_duration(milliseconds: int) -> str:
 def format_body_preview(data: bytes, characters_max: int) -> str:
     """Return a message body as one line of escaped text, truncated to `characters_max`."""
     text = data.decode(errors="backslashreplace")
-    shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text[:characters_max])
+    shown = escape_unprintable(text[:characters_max])
     return shown if len(shown) < characters_max else shown[: characters_max - 1] + "…"
 
 

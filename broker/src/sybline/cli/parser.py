@@ -23,6 +23,7 @@ class Parser(argparse.ArgumentParser):
         self.deferred: Callable[[Parser], None] | None = None  # what adds its arguments, until they are added
         self.sections: Mapping[str, Sequence[str]] = {}  # the names of its commands, by heading
         self.needs_command_first = False  # A subcommand's defaults would replace the flags before it.
+        self.operand = ""  # The hidden flag that takes a word in place of a command, as in `sybline jobs QUEUE`.
         self._words: list[str] = []
         self.repeated = RepeatedFlags()
 
@@ -42,8 +43,10 @@ class Parser(argparse.ArgumentParser):
         """Parse, and reject unknown arguments here instead of returning them to the parent parser."""
         self.add_deferred_arguments()
         self._words = sys.argv[1:] if args is None else [*args]
+        if self.operand:
+            self._words = self._flag_operand(self._words)
         try:
-            parsed, unknown = super().parse_known_args(args, namespace)
+            parsed, unknown = super().parse_known_args(self._words, namespace)
         finally:
             self.repeated = RepeatedFlags()
         if self.texts and not any(word.startswith("-") for word in unknown):
@@ -53,6 +56,17 @@ class Parser(argparse.ArgumentParser):
             flag = next((word.partition("=")[0] for word in unknown if word.startswith("--")), "")
             self.error(f"unrecognized arguments: {' '.join(unknown)}{_suggest(flag, self._option_string_actions)}")
         return parsed, unknown
+
+    def _flag_operand(self, words: list[str]) -> list[str]:
+        """Turn the first positional word into a flag, unless it is a command. After `--`, no word is a command."""
+        [commands] = (each for each in self._actions if isinstance(each, argparse._SubParsersAction))
+        for at, word in enumerate(words):
+            flag = self._option_string_actions.get(words[at - 1]) if at else None
+            if word == "--" and words[at + 1 :]:
+                return [*words[:at], f"{self.operand}={words[at + 1]}", *words[at + 2 :]]
+            if not word.startswith("-") and (flag is None or flag.nargs == 0):
+                return words if word in commands.choices else [*words[:at], f"{self.operand}={word}", *words[at + 1 :]]
+        return words
 
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
         """Check for a repeated flag, and reject an unset variable's empty value: `--id ""` must not mean "all"."""

@@ -262,7 +262,10 @@ class Console:
 
     async def _first_queue_page(self, request: Request) -> Response:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
-        session, call_request = self._session(request), pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE)
+        session, call_request = (
+            self._session(request),
+            pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE, with_waits=True),
+        )
         page: pb.ListQueuesResponse = await session.call("Queues.ListQueues", call_request)
         return JSONResponse(
             {"queues": self._record_samples_and_build_rows(session.vhost, page.queues), "total": page.total}
@@ -297,7 +300,8 @@ class Console:
         return JSONResponse({**queues, "vhosts": vhosts, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     async def _get_queue(self, request: Request) -> Response:
-        call_request = pb.GetQueueRequest(name=request.query_params.get("name", ""), with_consumers=True)
+        name = request.query_params.get("name", "")
+        call_request = pb.GetQueueRequest(name=name, with_consumers=True, with_waits=True)
         session = self._session(request)
         response: pb.GetQueueResponse = await session.call("Queues.GetQueue", call_request)
         [shown] = self._record_samples_and_build_rows(session.vhost, [response.queue])
@@ -306,7 +310,11 @@ class Console:
         return JSONResponse({"shown": shown, "queue": queue, "ready": ready, "ins": rates_in, "outs": rates_out})
 
     async def _get_job_queue(self, request: Request) -> Response:
-        return JSONResponse(await fetch_job_queue(self._session(request), request.query_params.get("name", "")))
+        query, session = request.query_params, self._session(request)
+        found = await fetch_job_queue(
+            session, query.get("name", ""), query.getlist("tenant"), is_brief="brief" in query
+        )
+        return JSONResponse(found)
 
     async def _get_retries(self, request: Request) -> Response:
         name = request.query_params.get("name", "")

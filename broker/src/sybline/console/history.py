@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, Final
 
-from sybline.client.job_views.queues import effective_options
+from sybline.client.job_views.queues import count_consumers, effective_options
 from sybline.console.troubles import QueueProblem, Trend, describe_delivery_throttle, find_queue_problems
 from sybline.v1 import queues_pb2 as pb
 
@@ -91,7 +91,7 @@ class History:
             "type": queue.definition.type,
             "policy": ", ".join(filter(None, (queue.policy, queue.operator_policy))),
             "origin": None if queue.routing_keys else queue.dead_letters_of,  # only dead-letter queues have no key
-            "consumers": counts.consumers,
+            "consumers": count_consumers(queue),
             "ready": counts.ready,
             **({"retained": counts.retained} if queue.HasField("stream") else {}),
             "leased": counts.leased,

@@ -25,34 +25,38 @@ def add_job_fields(rows: Sequence[ShownQueue], queues: Sequence[pb.Queue]) -> No
         elif job_queues.is_job_queue(queue):
             failed_in, failed_row = by_name.get(job_queues.name_failed_queue(queue), (None, {}))
             failed_row["failed_of"] = queue.name
-            row |= _describe(queue, failed_in, job_queues.explain_waits(queue))
+            row |= _describe(queue, failed_in)
 
 
-def _describe(queue: pb.Queue, failed_in: pb.Queue | None, waits: Sequence[job_queues.Wait]) -> ShownQueue:
+def _describe(queue: pb.Queue, failed_in: pb.Queue | None) -> ShownQueue:
     return {
         "jobs": job_queues.count_jobs(queue, failed_in),
         "failed_in": job_queues.name_failed_queue(queue),
-        "waits": [each._asdict() for each in waits],
+        "waits": [
+            {"kind": each.kind, "text": each.text, "tenant": each.group, "policy": each.policy}
+            for each in job_queues.list_waits(queue)
+        ],
+        "omitted_tenants": queue.waits.omitted_groups,
+        "may_hold_tenants": job_queues.may_hold_tenants(queue),
     }
 
 
 def summarise_jobs(rows: Sequence[ShownQueue]) -> dict[str, Any]:
     """Return the number of job queues, the sums of their counts, and the busiest ones."""
     found = [row for row in rows if "jobs" in row]
-    found.sort(key=lambda row: [-row["jobs"]["waiting"] - row["jobs"]["running"], -(row["jobs"]["failed"] or 0)])
+    found.sort(key=lambda row: job_queues.rank(row["jobs"], is_held=bool(row["waits"] or row["may_hold_tenants"])))
     sums = {state: sum(row["jobs"][state] or 0 for row in found) for state in job_queues.JOB_STATES}
     lacks_failed = any(row["jobs"]["failed"] is None for row in found)
     return {"total": len(found), "jobs": sums, "lacks_failed": lacks_failed, "busiest": found[:_BUSIEST_MAX]}
 
 
-async def fetch_job_queue(session: UserSession, name: str) -> ShownQueue:
-    """Return the fields of `add_job_fields` for any queue, with its tenants named in `waits`. It needs no scan."""
-    queue = await _get_queue(session, name, with_consumers=True)
+async def fetch_job_queue(session: UserSession, name: str, tenants: Sequence[str], *, is_brief: bool) -> ShownQueue:
+    """Return the fields of `add_job_fields` for any queue. `waits` covers these tenants, or else some held ones."""
+    most = job_queues.TENANTS_NAMED if is_brief else job_queues.TENANTS_NAMED_ALONE
+    queue = await _get_queue(session, name, with_waits=True, groups=tenants, groups_max=most)
     failed_name = job_queues.name_failed_queue(queue)
     failed_in = await _unless_hidden(_get_queue(session, failed_name), None) if failed_name else None
-    tenants = await _unless_hidden(job_queues.list_tenants(session.call, queue), [])
-    waits = job_queues.explain_waits(queue, job_queues.count_workers(queue), tenants)
-    described = _describe(queue, failed_in, waits)
+    described = _describe(queue, failed_in)
     return {"name": name, "vhost": session.vhost, "is_job_queue": job_queues.is_job_queue(queue), **described}
 
 
@@ -65,8 +69,8 @@ async def fetch_retries(session: UserSession, name: str, turn: asyncio.Lock) -> 
         return job_queues.Retries(Counter(), is_complete=False)._asdict()
 
 
-async def _get_queue(session: UserSession, name: str, *, with_consumers: bool = False) -> pb.Queue:
-    request = pb.GetQueueRequest(name=name, with_consumers=with_consumers)
+async def _get_queue(session: UserSession, name: str, **fields: Any) -> pb.Queue:
+    request = pb.GetQueueRequest(name=name, **fields)
     queue: pb.Queue = (await session.call("Queues.GetQueue", request)).queue
     return queue
 

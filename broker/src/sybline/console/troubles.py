@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from sybline.client.job_views.queues import effective_options, name_groups
+from sybline.client.job_views.queues import count_consumers, effective_options, name_groups
 from sybline.queue_options import count_messages, fill_ratios
 from sybline.queue_options.advice import is_near_timeout
 from sybline.queue_options.rates import Rate
@@ -209,12 +209,12 @@ def _consumer_problems(queue: pb.Queue, trend: Trend | None) -> Iterator[QueuePr
     if not ready:
         return
     # Only a built-in dead-letter queue has no routing key. Any queue can get dead letters through an exchange.
-    if not queue.routing_keys or (queue.counts.dead_letters >= ready and not queue.counts.consumers):
+    if not queue.routing_keys or (queue.counts.dead_letters >= ready and not count_consumers(queue)):
         text = f"{format_count(ready, 'message')} to inspect, and then to redrive or delete."
         yield QueueProblem(QueueProblemKind.DEAD_LETTERS, text)
     elif queue.flow.paused_ms or queue.flow.groups_held_by == "group_paused":
         return
-    elif not (queue.counts.consumers or describe_delivery_throttle(queue)):  # Those that get nothing are not counted.
+    elif not (count_consumers(queue) or describe_delivery_throttle(queue)):
         yield QueueProblem(QueueProblemKind.NO_CONSUMER, f"No consumer fetches its {format_count(ready, 'message')}.")
     elif trend and ready > max(_BACKLOG_MIN, trend.ready_before * _GROWTH_MIN) and trend.rate_in > trend.rate_out:
         states = "ready or blocked" if queue.counts.blocked else "ready"

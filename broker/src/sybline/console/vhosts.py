@@ -59,5 +59,6 @@ async def _list_queues_in_vhost(session: UserSession, vhost: vhosts_pb2.Vhost) -
 
 
 async def _list_queues(session: UserSession) -> Sequence[pb.Queue]:
-    found = await list_all(session.call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())
+    request = pb.ListQueuesRequest(with_waits=True)
+    found = await list_all(session.call, "Queues.ListQueues", request, pb.ListQueuesResponse())
     return found.queues

@@ -53,6 +53,7 @@ class ConsumerInfo(Struct, array_like=True):
     reader: str = ""  # The name of a named reader.
     timeout_ms: int = 0  # Its consumer timeout, or 0 if it has none.
     client_name: str = ""  # The name that a gRPC client has given itself. That of a connection is in the state.
+    login: bytes = b""  # The session of its client. Members before 0.12.0 do not report it.
 
     @property
     def adds_to_consumer_count(self) -> bool:
@@ -95,6 +96,11 @@ def decode_count_response(note: bytes) -> list[tuple[str, int]]:
 def decode_query_response(note: bytes) -> list[ConsumerInfo]:
     """Return the consumers in the response to a query. The list is empty if there are no more."""
     return _consumers.decode(note) if note else []
+
+
+def may_have_next_page(note: bytes) -> bool:
+    """Return whether a response was too full for another consumer, which takes less than half of it."""
+    return len(note) > _BATCH_BYTES_MAX // 2
 
 
 def encode_batches[T](items: Iterable[T]) -> Iterator[bytes]:

@@ -95,6 +95,13 @@ def group_change_warnings(options: QueueOptions, cap: QueueOptions, change: Queu
     rate = Rate.of(change.rate_limit or 0, change.rate_period_ms or 0, change.rate_burst or 0)
     if change.rate_limit and change.rate_period_ms is None and options.group_rate_period_ms:
         yield "a plain number does not take the period of the queue's group-rate-limit; write a rate such as 5/m"
+    fallback = (
+        "0 removes only the group's own limit, so the queue's {} for each group applies; to lift it, set a high value"
+    )
+    if change.rate_limit == 0 and options.group_rate_limit:
+        yield fallback.format(Rate.of(options.group_rate_limit, options.group_rate_period_ms or 0))
+    if change.max_unacked == 0:
+        yield fallback.format(f"{options.group_max_unacked or 1} at a time")
     if cap.group_rate_limit:
         most = Rate.of(cap.group_rate_limit, cap.group_rate_period_ms or 0, cap.group_rate_burst or 0)
         if rate.limit * most.period_ms > most.limit * rate.period_ms or (change.rate_burst or 0) > most.burst:

@@ -8,8 +8,9 @@ to a connection.
 
 import asyncio
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
@@ -27,9 +28,11 @@ from sybline.delivery.consumer_reports import (
     encode_count_note,
     encode_query_note,
     encode_report_notes,
+    may_have_next_page,
 )
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
+from sybline.jobs.workers import WorkerId
 from sybline.replication.interface import ReplicatedLog
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
@@ -47,7 +50,16 @@ _NEW_REPORTED_S: Final = 0.5  # New and closed consumers are reported after this
 _WITHDRAWAL_S: Final = 1.0  # A stopping member tries this long to report that its consumers are closed.
 _RATE_INTERVAL_S: Final = 2.0  # A rate covers at least this long, however often it is read.
 _ADDRESS_CHARACTERS_MAX: Final = 100
+_QUERIES_AT_ONCE: Final = 50
 _Key = tuple[QueueKey, bytes]  # queue, consumer id
+
+
+class Workers(NamedTuple):
+    """The client processes that consume from a queue."""
+
+    total: int = 0
+    room: int = 0  # They can take at least this many more messages, even if their queues share their slots.
+    is_full: bool = False  # This queue alone has filled them.
 
 
 class _ReadRateMeter:
@@ -147,6 +159,7 @@ class ConsumerDirectory:
         info = ConsumerInfo(*key, call.caller.user, address[:_ADDRESS_CHARACTERS_MAX], member, is_stream, prefetch)
         if (connection := self._machine().connection_of(call.caller.consumer)) is not None:
             info.protocol = connection.info.protocol
+        info.login = call.caller.consumer
         info.client_name = unquote(call.headers.get(CLIENT_NAME_KEY, ""))[:CLIENT_NAME_CHARACTERS_MAX]
         return info
 
@@ -277,12 +290,62 @@ class ConsumerDirectory:
     async def _fetch_consumers_from_leader(self, call: Call, queue: QueueKey) -> dict[bytes, ConsumerInfo]:
         known: dict[bytes, ConsumerInfo] = {}
         after = b""
-        while len(known) < LISTED_MAX and (
-            batch := decode_query_response(await self._ask_leader(encode_query_note(queue, after), call.remaining_s()))
-        ):
-            known.update((each.consumer, each) for each in batch)
-            after = batch[-1].consumer
+        while len(known) < LISTED_MAX:
+            note = await self._ask_leader(encode_query_note(queue, after), call.remaining_s())
+            known.update((each.consumer, each) for each in decode_query_response(note))
+            if not may_have_next_page(note):
+                break
+            after = next(reversed(known))
         return known
+
+    async def _list_known(self, call: Call, queues: Sequence[QueueKey]) -> dict[QueueKey, list[ConsumerInfo]]:
+        """Return the consumers that this member or the leader knows, by queue."""
+        known: dict[QueueKey, dict[bytes, ConsumerInfo]] = {}
+        for some in batched(queues, _QUERIES_AT_ONCE, strict=False):
+            reported = await asyncio.gather(*(self._fetch_consumers_from_leader(call, each) for each in some))
+            known.update(zip(some, reported, strict=True))
+        for each in (*self._local_consumers().values(), *self._closed):
+            if each.queue in known:
+                known[each.queue][each.consumer] = each
+        has_session = self._machine().has_session
+
+        def is_present(each: ConsumerInfo) -> bool:
+            # A poller disappears when it logs out. A stream has no session before its first message.
+            return not each.is_closed if each.is_stream else has_session(Caller(each.user, each.consumer))
+
+        return {queue: [*filter(is_present, consumers.values())] for queue, consumers in known.items()}
+
+    async def count_workers(self, call: Call, queues: Sequence[QueueKey]) -> dict[QueueKey, Workers]:
+        """Return the workers of these queues. Everything that counts workers uses this.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        return {
+            queue: self._sum_workers(queue, known) for queue, known in (await self._list_known(call, queues)).items()
+        }
+
+    def _sum_workers(self, queue: QueueKey, known: Sequence[ConsumerInfo]) -> Workers:
+        machine, ids, room, is_full = self._machine(), set[object](), 0, True
+        for each in known:
+            login = each.login or each.consumer
+            if each.login and each.protocol:
+                worker: object = machine.identify_worker(login)
+            else:
+                worker = WorkerId.of(each.address, each.user), each.client_name or login
+            if worker is None:  # Its member has died, so the report is outdated.
+                continue
+            ids.add(worker)
+            slots = each.prefetch if each.is_stream else 0  # A poller can take any number.
+            is_full &= 0 < slots <= machine.count_leased(queue, each.consumer)
+            room += max(0, slots - machine.count_leased_by_worker(each.consumer, login))
+        # A member reports a new consumer only after a moment, and a worker that stops still runs its jobs.
+        listed = {each.consumer for each in known}
+        holders = (
+            machine.connection_of(each.consumer) for each in machine.unacked(queue) if each.consumer not in listed
+        )
+        ids.update(machine.identify_worker(each.session) for each in holders if each is not None)
+        return Workers(len(ids), room, is_full)
 
     async def name_clients(self, call: Call, queue: QueueKey, consumers: Collection[bytes]) -> dict[bytes, str]:
         """Like `client_name`, for consumers of any member.
@@ -304,20 +367,14 @@ class ConsumerDirectory:
         Raises:
             NoLeader: No leader responded in time.
         """
-        known = await self._fetch_consumers_from_leader(call, queue)
-        known.update(
-            (each.consumer, each) for each in (*self._local_consumers().values(), *self._closed) if each.queue == queue
-        )
-
+        known = (await self._list_known(call, [queue]))[queue]
         machine = self._machine()
         age_ms = machine.log_time_converter.ages_at(self._log.now_ms())
         members = member_names(self._log)
-        # A poller disappears when it logs out. A stream has no session before its first message.
         listed = {
-            consumer: _consumer_to_proto(each, members.get(each.member) or str(each.member))
-            for consumer, each in known.items()
-            if (not each.is_closed if each.is_stream else machine.has_session(Caller(each.user, consumer)))
+            each.consumer: _consumer_to_proto(each, members.get(each.member) or str(each.member)) for each in known
         }
+        logins = {each.consumer: each.login for each in known}
         for held in machine.unacked(queue):
             if held.consumer not in listed:
                 holder = Caller(held.user, held.consumer)
@@ -325,7 +382,7 @@ class ConsumerDirectory:
             shown = listed[held.consumer]
             shown.unacked, shown.oldest_unacked_ms = held.messages, max(1, age_ms(held.since_ms))
         for consumer, shown in listed.items():
-            if name := self.client_name(queue, consumer):
+            if name := self.client_name(queue, consumer) or self.client_name(queue, logins.get(consumer, b"")):
                 shown.client_name = name
         if not machine.vhost(call.caller.vhost).may(call.caller.user, PerformAction(Action.LIST_ACCOUNTS)):
             for shown in listed.values():

@@ -8,7 +8,7 @@ from sybline import limits
 from sybline.service.errors import TrustedText
 from sybline.service.job_states import POSSIBLE_STATES, read_job_state
 from sybline.service.message_content import MessageContent
-from sybline.service.searching import LooseSearch, classify_error, name_cause
+from sybline.service.searching import LooseSearch, classify_error, is_shown_as, name_cause
 from sybline.service.validation import invalid
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED, EXPIRED, OVERFLOW, RECOVERED
 from sybline.state_machine.queues.scanning import ScannedMessage
@@ -102,10 +102,10 @@ class MessageFilter(NamedTuple):
         return self.is_text_stored(message, content) or content.has_decoded_text(self.contains)
 
     def accepts_error(self, text: str) -> bool:
-        """Return whether an error text matches. Only `cause` sees its frames, so that they widen no purge."""
+        """Return whether an error text matches. No text is searched for in its frames, so that they widen no purge."""
         exception = split_error(text)[0]
         return (
-            self.error in exception
+            (self.error in exception or is_shown_as(text, self.error))
             and (not self.error_type or classify_error(exception) == self.error_type)
             and (not self.cause or name_cause(text) == self.cause)
         )

@@ -41,7 +41,7 @@ _READ_BYTES: Final = 2 * limits.MIB  # The size of the log entries that one read
 _HEADER_BYTES: Final = 1 * limits.KIB  # What that estimate assumes for the headers of a message.
 _BATCH_MESSAGES_MIN: Final = 300  # With one more slice, a batch still fits into one command.
 SELECTED_AT_ONCE_MAX: Final = 20_000  # A member redrives this many in a few seconds.
-_GROUPS_PER_TURN: Final = 5_000
+GROUPS_PER_TURN: Final = 5_000
 _RETRY_S: Final = CALL_S
 _CURSOR: Final = struct.Struct(">5Q")  # The next place, and the bounds. The mark of their history follows.
 _NO_CONTENT: Final = MessageContent(b"", b"", "")
@@ -305,14 +305,19 @@ class Scan:
         """Return the names and sizes of the largest groups, and the number of all. It reads one message for each."""
         hashes = self.machine().group_hashes(self.key)
         largest: list[tuple[int, int]] = []
-        for start in range(0, len(hashes), _GROUPS_PER_TURN):
+        for start in range(0, len(hashes), GROUPS_PER_TURN):
             await self._scanner.wait_for_turn()
-            largest += self.machine().measure_groups(self.key, hashes[start : start + _GROUPS_PER_TURN])
+            largest += self.machine().measure_groups(self.key, hashes[start : start + GROUPS_PER_TURN])
             largest = heapq.nlargest(count, largest)
-        machine, names = self.machine(), self._group_names
-        await self._learn_group_names([*filter(None, (machine.last_of_group(self.key, each) for _, each in largest))])
+        names = await self.name_groups([each for _, each in largest])
         named = [(names[each], size) for size, each in largest if each in names]
         return sorted(named, key=lambda each: (-each[1], each[0])), len(hashes)
+
+    async def name_groups(self, hashes: Sequence[int]) -> dict[int, str]:
+        """Return the names of those groups that still have messages, by hash."""
+        machine = self.machine()
+        await self._learn_group_names([*filter(None, (machine.last_of_group(self.key, each) for each in hashes))])
+        return {each: self._group_names[each] for each in hashes if each in self._group_names}
 
 
 def _match(

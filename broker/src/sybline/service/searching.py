@@ -8,6 +8,7 @@ from sybline.jobs.calls import describe_call
 from sybline.service.header_sets import read_header_set
 from sybline.service.message_content import MessageContent
 from sybline.util.error_texts import split_error, split_frame
+from sybline.util.text import escape_unprintable, is_short_for
 
 WORDS_MAX: Final = 16
 WORD_CHARACTERS_MAX: Final = 1_000
@@ -35,19 +36,31 @@ def name_cause(text: str) -> str:
     return f"{classify_error(exception)}{wrapped and f' from {classify_error(wrapped)}'} at {place}"
 
 
+def is_shown_as(text: str, shown: str) -> bool:
+    """Return whether a table may show an error in this way: as its cause, or escaped, cut and with its first frame."""
+    (exception, frames), shown = split_error(text), escape_unprintable(shown)
+    head = shown.removesuffix(escape_unprintable(f" at {frames[0]}")) if frames else shown
+    exception = escape_unprintable(exception)
+    if head == exception or (head.endswith("…") and head != "…" and exception.startswith(head[:-1])):
+        return True
+    return shown in (escape_unprintable(name_cause(text)), escape_unprintable(classify_error(text)))
+
+
 class LooseSearch:
     """Conditions that ignore case. An empty one is no condition."""
 
     def __init__(self, words: Sequence[str], *, job: str = "", group: str = "", error: str = "") -> None:
-        self._job, self._group, self._error = job.casefold(), group.casefold(), error.casefold()
+        self._job, self._group, self._error = job.casefold(), group.casefold(), error
         self._words = [_compile_word(each.casefold()) for each in words]
         self._has_call_syntax = any("=" in each or "(" in each for each in words)
 
     def accepts(self, content: MessageContent, error: str) -> bool:
         """Return whether a message with this error matches."""
-        if self._group not in ("", content.group.casefold()) or self._error not in error.casefold():
+        if self._error.casefold() not in error.casefold() and not is_shown_as(error, self._error):
             return False
-        if self._job and not f".{content.job().casefold()}".endswith((f".{self._job}", f":{self._job}")):
+        if self._group not in ("", content.group.casefold()):
+            return False
+        if self._job and not is_short_for(self._job, content.job().casefold()):
             return False
         missing = self._words
         for text in map(str.casefold, _list_texts(content, error)):

@@ -38,6 +38,7 @@ from sybline.state_machine.reads.results import MessagesInLog
 from sybline.state_machine.reads.state import StateReads
 from sybline.state_machine.reads.statistics import StatisticsReads
 from sybline.state_machine.reads.subscriptions import SubscriptionReads
+from sybline.state_machine.reads.waits import WaitReads
 from sybline.state_machine.replies import AnyReply, PartEnqueued, PartlyEnqueued, Reason, Rejected, Reply
 from sybline.state_machine.settings import cluster
 from sybline.state_machine.state import State
@@ -249,6 +250,7 @@ class StateMachine(
     GrowthReads,
     AccountReads,
     SubscriptionReads,
+    WaitReads,
     StreamReads,
     ScanReads,
     suspension.ExpiryReads,

@@ -39,6 +39,16 @@ def escape_controls(text: str, *, is_multiline: bool = False) -> str:
     return escaped if is_multiline else escaped.replace("\n", "\\n").replace("\t", "\\t")
 
 
+def escape_unprintable(text: str) -> str:
+    """Like `escape_controls`, for every character that a terminal does not show as itself."""
+    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
+def is_short_for(short: str, name: str) -> bool:
+    """Return whether a text is a job's name, with or without its module."""
+    return f".{name}".endswith((f".{short}", f":{short}"))
+
+
 def quote_for_log(value: object) -> str:
     """Return a value that a client or a provider has sent, shortened and escaped for a log."""
     return ascii(value)[:_LOGGED_CHARACTERS_MAX]

@@ -38,8 +38,8 @@ def typed(api: Api, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixtu
     monkeypatch.setenv("SYB_PASSWORD", ADMIN_PASSWORD)
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
 
-    async def type_in(line: str) -> tuple[int, str]:
-        status = await asyncio.to_thread(main, [*line.split(), "--server", api.address, "--user", ADMIN])
+    async def type_in(line: str, *words: str) -> tuple[int, str]:
+        status = await asyncio.to_thread(main, [*line.split(), *words, "--server", api.address, "--user", ADMIN])
         printed = capsys.readouterr()
         return status, (printed.out + printed.err).strip()
 

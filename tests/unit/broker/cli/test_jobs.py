@@ -5,9 +5,9 @@ import json
 
 import pytest
 
+from sybline.cli.commands import job_summary
 from sybline.cli.main import build_parser, main
 from sybline.client.job_views import queues as job_queues
-from sybline.v1 import queues_pb2 as pb
 from tests.support.python_client import connect, total
 
 STATES = ("waiting", "scheduled", "running", "retrying", "failed")
@@ -78,7 +78,7 @@ async def test_printed_remedy_ends_the_wait(broker, typed, cause, sentence, valu
         await send(broker, "shop", each)
     async with broker.consume("shop", prefetch=10) as consumer:
         held = [await consumer.receive()] if value else []
-        wait = (await read(typed, ""))["queues"][1]["waits"][-1]
+        wait = (await read(typed, ""))["queues"][1]["waits"][0]
         assert wait["text"].endswith(sentence)
         remedy = wait["remedy"].removeprefix("sybline ").replace(" N", f" {value}").replace("RATE", value)
         assert (await typed(remedy))[0] == 0
@@ -100,7 +100,6 @@ async def test_changes_cover_all_job_queues_and_only_the_matches(api, broker, ty
     for change in ("retry", "run-now", "cancel"):
         assert (await typed(f"jobs {change} --yes"))[0] == 2
         assert (await typed(f"jobs {change} --yes --all --tenant acme"))[0] == 2
-    assert "whole name" in (await typed("jobs retry --job invoice"))[1]
     assert await typed("jobs retry --tenant acme") == (0, "2 jobs retried (1 in mail, 1 in shop)")
     assert await list_ids(typed, "--state failed --error KeyError") == "c"
     assert await list_ids(typed, "--state failed --since 2101-01-01T00:00Z") == ""
@@ -216,11 +215,85 @@ async def test_old_commands_take_a_tenant_and_point_to_failed_jobs(broker, typed
     assert (await typed("queues pause shop --tenant acme"))[1].startswith("tenant acme of queue shop is paused")
 
 
-def test_busy_workers_are_named_only_if_no_limit_explains_the_wait():
-    queue = pb.Queue(routing_keys=["q"], counts={"ready": 9, "leased": 2}, options={"job_figures": "always"})
-    assert [each.kind for each in job_queues.explain_waits(queue, 1)] == ["busy"]
-    queue.flow.held_by = "max_unacked"
-    assert [each.kind for each in job_queues.explain_waits(queue, 1)] == ["max_running"]
+async def test_summary_counts_the_tenants_that_it_omits_and_any_one_can_be_asked_for(broker, typed):
+    await typed("queues update shop --tenant-rate-limit 1/h --tenant-rate-burst 1")
+    for number in range(16):
+        await send(broker, "shop", str(number), f"t{number % 8}")
+    async with broker.consume("shop", prefetch=50) as consumer:
+        for _ in range(8):
+            await (await consumer.receive()).ack()
+        summary, alone = await read(typed, ""), await read(typed, "shop")
+        shop = summary["queues"][1]
+        assert (len(shop["waits"]), shop["omitted_tenants"], summary["complete"]) == (3, 5, False)
+        assert (len(alone["queues"][0]["waits"]), alone["complete"]) == (8, True)
+        for command in ("shop --tenant t0", "--tenant t0 shop", "--tenant t0", "--tenant t0 -- shop", "show 8"):
+            status, text = await typed(f"jobs {command}")
+            assert (status, "Tenant t0 has 1 job, and a rate limit of 1/h." in text, "t1" in text) == (0, True, False)
+        assert await typed("jobs --tenant other") == (0, "tenant other has no due job, and is not paused")
+
+
+async def test_summary_of_many_queues_is_short(broker, typed, monkeypatch):
+    monkeypatch.setattr(job_summary, "_QUEUES_SHOWN", 1)
+    await send(broker, "shop", "a")
+    _, row, others, *_ = (await typed("jobs"))[1].splitlines()
+    assert (row.split()[0], others.startswith("and 1 more queue with 0 waiting")) == ("shop", True)
+    assert len((await read(typed, ""))["queues"]) == 2
+
+
+async def test_limit_of_a_policy_names_the_policy_as_its_remedy(broker, typed):
+    assert (await typed("""policies set halt ^shop$ {"paused":true}"""))[0] == 0
+    assert [each["remedy"] for each in (await read(typed, "shop"))["queues"][0]["waits"]] == ["change the policy halt"]
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        "KeyError: 'id'\n  at shop/tasks.py:49 in charge",
+        f"SyncError: {'long ' * 30}\n  at shop/tasks.py:9 in sync (cause: KeyError: 'at')",
+        "no answer for /invoices/7\nfrom\x1b the server",
+    ],
+)
+async def test_each_error_that_a_table_prints_selects_its_job(api, broker, typed, error):
+    await typed("queues update shop --job-history 1d")
+    for id_, text in (("a", error), ("b", "KeyError: 'id'\n  at shop/tasks.py:50 in charge")):
+        await send(broker, "shop", id_)
+        async with broker.consume("shop") as consumer:
+            await (await consumer.receive()).reject(error=text)
+    await api.server.services.gate.multiplexer.jobs.recorder.flush()
+    for table in ("list", "list --by error", "history"):
+        head, row, *_ = (await typed(f"jobs {table} --job-id a"))[1].splitlines()
+        shown = row[head.index("ERROR") : head.find("EXAMPLE") if "EXAMPLE" in head else None].strip()
+        for command, key in (("list", "jobs"), ("history", "runs")):
+            found = json.loads((await typed(f"jobs {command} --output json --error", shown))[1])[key]
+            assert [each["job_id"] for each in found] == ["a"], (table, command, shown)
+
+
+async def test_short_job_name_works_unless_it_fits_two_jobs(broker, typed):
+    await fail(broker, "shop", "a")
+    assert (await typed("jobs list --job invoice"))[1].count("shop.invoice") >= 2
+    assert (await typed("queues count shop-dlq --job invoice"))[1].startswith("1 message")
+    assert (await typed("jobs retry --job invoice --yes"))[1].startswith("1 job retried")
+    await broker.publish("mail", b"[]", {"task": "crm.invoice", "id": "b"})
+    status, text = await typed("jobs cancel --job invoice --yes")
+    assert (status, "crm.invoice and shop.invoice" in text, await list_ids(typed)) == (2, True, "ab")
+    await broker.publish("mail", b"[]", {"task": "invoice", "id": "c"})
+    await typed("jobs cancel --job invoice --yes")
+    assert await list_ids(typed) == "ab"
+
+
+async def test_list_has_no_limit_and_its_json_speaks_of_jobs(broker, typed, monkeypatch):
+    monkeypatch.setattr("sybline.cli.commands.jobs.PAGE_SIZE", 7)
+    await fail(broker, "mail", "f")
+    await asyncio.gather(*(send(broker, "shop", str(each)) for each in range(30)))
+    failed, *others = (await read(typed, "list --all"))["jobs"]
+    assert (failed["state"], failed["failures"], len(others)) == ("failed", 1, 30)
+    assert len((await read(typed, "list --count 100000"))["jobs"]) == 31
+
+
+async def test_removing_a_tenants_limit_shows_the_one_that_applies(broker, typed):
+    await typed("queues update shop --tenant-rate-limit 2/s")
+    _, text = await typed("queues update shop --tenant acme --rate-limit 0")
+    assert ("2/s (queue)" in text, "to lift it, set a high value" in text) == (True, True)
 
 
 def walk(parser):
@@ -248,7 +321,7 @@ def test_help_has_each_command_under_one_heading_and_begins_with_jobs():
     ("line", "hint"),
     [
         ("queus", "maybe you meant 'queues'?"),
-        ("jobs retyr", "maybe you meant 'retry'?"),
+        ("queues lsit", "maybe you meant 'list'?"),
         ("jobs list --tennant=a", "did you mean --tenant?"),
         ("jobs list --state faild", "maybe you meant 'failed'?"),
         ("queues peek q --state failed", "use --job-state failed"),

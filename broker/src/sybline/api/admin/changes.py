@@ -43,7 +43,7 @@ class ChangeAdministration:
 
     def __init__(self, services: MemberServices) -> None:
         context, gate = self._context, self._gate = services.api_context, services.gate
-        vhosts, queues = VhostAdministration(context, gate), QueueAdministration(context, gate, services.directory)
+        vhosts, queues = VhostAdministration(context, gate), QueueAdministration(services)
         exchanges = ExchangeAdministration(context, gate, services.activity)
         self._handlers: dict[str, Callable[[Call, Any], Awaitable[bytes]]] = {
             "put_policy": vhosts.put_policy,

@@ -1,5 +1,6 @@
 """The method of sybline.v1.Queues that searches a job history (ADR-0061)."""
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final
@@ -86,7 +87,8 @@ def _read_run_filter(request: pb.FindJobRunsRequest) -> RunFilter:
     if unknown := [each for each in request.outcomes if each not in OUTCOMES]:
         text = "there is no outcome {}; the outcomes are {}"
         raise invalid("outcomes", text, unknown[0], TrustedText(", ".join(OUTCOMES)))
-    texts = (given.job_id, given.job, given.group, given.error, *request.words)
+    error = re.split(r"\W", given.error)[0]  # The rest may be as a table shows it, and not as it is stored.
+    texts = (given.job_id, given.job, given.group, error, *request.words)
     return RunFilter(read_search(request), frozenset(request.outcomes), texts)
 
 

@@ -16,18 +16,17 @@ from sybline.api.admin.option_requests import (
 from sybline.api.admin.paging import fit_page, paginate_names
 from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
+from sybline.api.admin.waits import WaitExplainer
 from sybline.conventions.role_names import ROLE_PREFIX
 from sybline.limits import TTL_MS_MAX
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, pause_warnings, unit_warnings
 from sybline.service.call import Call
-from sybline.service.consumers import ConsumerDirectory
-from sybline.service.context import ApiContext
 from sybline.service.declarations import (
     QueueDeclarations,
 )
 from sybline.service.error_mapping import queue_not_found, rejection_error
-from sybline.service.gate import Gate
+from sybline.service.member import MemberServices
 from sybline.service.validation import check_queue_name, check_routing_key, check_user_name, invalid
 from sybline.state_machine.commands import Bind, ConfigureQueue, DeleteQueue, SetQueueAccess, Unbind
 from sybline.state_machine.declared.arguments import list_misspellings
@@ -48,13 +47,13 @@ from sybline.v1 import queues_pb2 as pb
 class QueueAdministration:
     """The handlers of the methods that manage queues."""
 
-    def __init__(self, api_context: ApiContext, gate: Gate, consumers: ConsumerDirectory) -> None:
-        self._api_context = api_context
+    def __init__(self, services: MemberServices) -> None:
+        self._api_context = api_context = services.api_context
         self._log = api_context.log
         self._machine = api_context.machine
         self._settings = api_context.settings
-        self._gate = gate
-        self._consumers = consumers
+        self._gate, self._consumers = services.gate, services.directory
+        self._waits = WaitExplainer(services)
 
     # --- reads ---
     async def list_queues(self, call: Call, request: pb.ListQueuesRequest) -> bytes:
@@ -65,6 +64,8 @@ class QueueAdministration:
             names = [name for name in names if vhost.may(user, SeeInListing("queue", name))]
         page, following = paginate_names(names, request.page_size, request.page_token)
         shown, following = fit_page(((name, self._describe_queue(call, name)) for name in page), following)
+        if request.with_waits:
+            await self._waits.add_to_listing(call, shown)
         return pb.ListQueuesResponse(queues=shown, next_page_token=following, total=len(names)).SerializeToString()
 
     async def get_queue(self, call: Call, request: pb.GetQueueRequest) -> bytes:
@@ -76,6 +77,8 @@ class QueueAdministration:
         )
         queue = self._describe_queue(call, request.name)
         queue.consumers.extend(consumers)
+        if request.with_waits:
+            await self._waits.add_to_queue(call, queue, request)
         return pb.GetQueueResponse(queue=queue).SerializeToString()
 
     def _describe_queue(self, call: Call, name: str) -> pb.Queue:

@@ -20,7 +20,7 @@ from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 from sybline.v1 import queues_pb2 as pb
 
 _SEPARATOR: Final = "\0"  # Between queue and schedule in a page token. No queue's name has it.
-_NEEDS_ATTENTION: Final = ("overdue", "missed", "skipping")
+_NEEDS_ATTENTION: Final = ("paused", "overdue", "missed", "skipping")
 _EXTRA_RUN_TEXTS: Final = {
     "waiting": "the extra run is requested, but no scheduler has sent it yet; it expires within a minute unless one does",
     "sent": "a scheduler has sent the extra run",

@@ -63,7 +63,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             accounts,
         ),
         _QUEUES: (
-            QueueAdministration(api_context, gate, services.directory),
+            QueueAdministration(services),
             GroupAdministration(api_context, gate),
             ScheduleMethods(api_context, gate),
             JobFigureMethods(services),

@@ -7,7 +7,7 @@ from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.commands.queue_messages import get_queue
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
-from sybline.client.job_views.queues import name_groups
+from sybline.client.job_views.queues import effective_options, name_groups
 from sybline.client.listing import list_all
 from sybline.queue_options import BY_NAME, GROUP_EXCEPTION_OPTIONS, QueueOptions
 from sybline.queue_options.rates import Rate
@@ -40,7 +40,8 @@ async def change_group(client: MemberClient, arguments: Namespace, options: Queu
     print_diagnostics(map(escape_controls, response.warnings), kind="warning: ")
     [group] = response.groups
     if options.specified().keys() != {"paused"}:
-        return CommandResult(group, "\n".join(format_table(without_empty_columns([_group_row(group, word)]))))
+        row = _group_row(group, word, await get_queue(client, arguments.name))
+        return CommandResult(group, "\n".join(format_table(without_empty_columns([row]))))
     outcomes = ("is paused", "was paused already") if options.paused else ("is resumed", "was not paused")
     done = f"{word} {escape_controls(group.group)} of queue {arguments.name} {outcomes[response.unchanged]}"
     if group.HasField("messages"):
@@ -57,21 +58,25 @@ async def list_overrides(client: MemberClient, arguments: Namespace) -> CommandR
     found = await list_all(
         client.call_with_retries, "Queues.ListGroupExceptions", request, pb.ListGroupExceptionsResponse()
     )
-    word = name_groups(await get_queue(client, arguments.name))
-    rows = [_group_row(each, word) for each in found.groups]
+    word = name_groups(queue := await get_queue(client, arguments.name))
+    rows = [_group_row(each, word, queue) for each in found.groups]
     lines = format_table(without_empty_columns(rows)) if rows else []
     return CommandResult(found, "\n".join(lines) or f"no {word} of queue {arguments.name} is paused or has own limits")
 
 
-def _group_row(group: pb.GroupException, word: str) -> dict[str, str]:
-    options = group.options
+def _group_row(group: pb.GroupException, word: str, queue: pb.Queue) -> dict[str, str]:
+    options, common = group.options, effective_options(queue)
+    common_rate = f"{Rate.of(common.group_rate_limit, common.group_rate_period_ms)} (queue)"
+    common_cap = f"{common.group_max_unacked:,} (queue)" if common.group_max_unacked else "-"
     cap, size = ("MAX RUNNING", "JOBS") if word == "tenant" else ("MAX UNACKED", "MESSAGES")
-    has_rate = options.rate_limit or options.rate_period_ms  # A period alone has no effect, but is an override.
+    rate = common_rate if common.group_rate_limit else "-"
+    if options.rate_limit or (options.rate_period_ms and rate == "-"):  # A period alone has no effect, but is stored.
+        rate = str(Rate.of(options.rate_limit, options.rate_period_ms))
     return {
         word.upper(): group.group,
         "PAUSED": f"for {format_duration(group.paused_ms)}" if options.paused else "-",
-        "RATE LIMIT": str(Rate.of(options.rate_limit, options.rate_period_ms)) if has_rate else "-",
+        "RATE LIMIT": rate,
         "BURST": f"{options.rate_burst:,}" if options.rate_burst else "-",
-        cap: f"{options.max_unacked:,}" if options.max_unacked else "-",
+        cap: f"{options.max_unacked:,}" if options.max_unacked else common_cap,
         size: f"{group.messages:,}" if group.HasField("messages") else "",
     }

@@ -6,7 +6,7 @@ from typing import Final
 from sybline.cli.commands.queue_messages import format_queue_command
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
-from sybline.util.text import escape_controls
+from sybline.util.text import escape_controls, is_short_for
 from sybline.v1 import queues_pb2 as pb
 
 _PRECISE_MS: Final = range(1_000, 120_000)  # Whole seconds or minutes would hide too much of these times.
@@ -22,10 +22,12 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
         return CommandResult(response, f"{subject} job figures; turn them on with `{command}`")
     unlisted = response.total - len(response.jobs)
     if job := getattr(arguments, "job", None):
-        for other in [each for each in response.jobs if each.job != job]:
+        names = {each.job for each in response.jobs if is_short_for(job, each.job)}
+        for other in [each for each in response.jobs if each.job not in ({job} & names or names)]:
             response.jobs.remove(other)
+    none = f"no job {job} was counted in the last hour" if job else "no jobs were counted in the last hour"
     rows = [_describe(each, with_queue=not arguments.name) for each in response.jobs]
-    lines = format_table(without_empty_columns(rows)) if rows else ["no jobs were counted in the last hour"]
+    lines = format_table(without_empty_columns(rows)) if rows else [escape_controls(none)]
     if unlisted > 0:
         lines.append(f"and {unlisted:,} more")
     return CommandResult(response, "\n".join([*lines, *(escape_controls(each.text) for each in response.gaps)]))

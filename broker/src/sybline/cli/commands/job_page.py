@@ -3,38 +3,70 @@
 import time
 from argparse import Namespace
 from datetime import UTC, datetime
+from typing import Any
 
 from sybline.cli.commands.filter_flags import STATE_LABELS
 from sybline.cli.commands.job_history import format_runs
+from sybline.cli.commands.job_summary import describe_waits
 from sybline.cli.commands.scans import Jobs
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, as_dict, format_duration, format_table
 from sybline.client.job_views.operations import FoundJob
+from sybline.client.job_views.queues import DUE
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 
 
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show the job's messages, in its queue or as dead letters, and its attempts."""
-    return describe_job(await Jobs(client, arguments).find_job(arguments.name, arguments.job_id), arguments.job_id)
+    jobs = Jobs(client, arguments)
+    return await describe_job(jobs, await jobs.find_job(arguments.name, arguments.job_id))
 
 
-def describe_job(job: FoundJob, job_id: str, *, queue: str = "") -> CommandResult:
+def job_as_dict(message: pb.StoredMessage) -> dict[str, Any]:
+    """Return a message for the JSON of `sybline jobs`, where `state` and `failures` are those of the job."""
+    shown = as_dict(message)
+    own = {"state": message.job_state or shown["state"], "failures": message.failed_attempts}
+    return shown | own | {"tenant": message.group, "message_state": shown["state"]}
+
+
+async def _explain_wait(jobs: Jobs, job: FoundJob) -> list[dict[str, str]]:
+    for place, message in job.messages[:1]:
+        if message.state in DUE and message.job_state != "failed":
+            queue = await jobs.explain_waits(place, [message.group])
+            return [each for each in describe_waits(queue, jobs.arguments) if each["remedy"]]
+    return []
+
+
+def _number_attempts(job: FoundJob) -> None:
+    """Count on after a retry by hand, which resets the counters of the message."""
+    number = failed = 0
+    for run in reversed(job.history.runs):
+        run.attempt = number = max(run.attempt, number + 1)
+        failed = number if run.outcome in ("failed", "retried") else failed
+    for _, message in job.messages:
+        message.failed_attempts = max(message.failed_attempts, failed)
+
+
+async def describe_job(jobs: Jobs, job: FoundJob, *, queue: str = "") -> CommandResult:
     """The status is 1 without a message or a run. With `queue`, the page names that in place of the stored message."""
-    found, history, notes = job
+    (found, history, notes), waits = job, await _explain_wait(jobs, job)
+    _number_attempts(job)
     if found:
         blocks = [_describe_message(*each, job_queue=queue) for each in found]
+        rows = [row for each in waits for row in (("why it waits", each["text"]), ("remedy", each["remedy"]))]
+        blocks += [_format_rows(rows)] if rows else []
     elif history.runs:
         last = history.runs[0]
         rows = [("job", last.job), ("tenant", last.group), ("state", job.state), *_error_rows(last)]
         rows += [("worker", last.worker), ("ended", _format_moment(last.ended_at_ms)), ("queue", queue)]
         blocks = [_format_rows(rows)]
     else:
-        blocks = [escape_controls(f"job {job_id} was not found")]
+        blocks = [escape_controls(f"job {jobs.arguments.job_id} was not found")]
     attempts = format_runs(history, "No finished run is recorded.") if history.enabled else ""
     blocks += [attempts, "\n".join(map(escape_controls, notes))]
-    messages = [{"queue": queue, **as_dict(each)} for queue, each in found]
-    data = {"state": job.state, "messages": messages, "history": as_dict(history), "notes": notes}
+    messages = [{"queue": place, **(job_as_dict if queue else as_dict)(each)} for place, each in found]
+    data = {"state": job.state, "messages": messages, "waits": waits, "history": as_dict(history), "notes": notes}
     data |= {"queue": queue} if queue else {}
     return CommandResult(data, "\n\n".join(filter(None, blocks)), status=int(not (found or history.runs)))
 

@@ -20,10 +20,11 @@ from sybline.v1 import queues_pb2 as pb
 _AT_ONCE: Final = 16
 _NOTES_SHOWN: Final = 5
 _TEXTS: Final = {
-    "job": (("--job",), "NAME", "the job's whole name, such as shop.tasks.charge"),
+    "job": (("--job",), "NAME", "the job's name, such as shop.tasks.charge or just charge"),
     "job_id": (("--job-id",), "ID", "the job's id"),
     "group": (("--tenant", "--group"), "NAME", "the job's tenant"),
-    "error": (("--error",), "TEXT", "its error contains this text, such as LookupError"),
+    "error": (("--error",), "TEXT", "its error contains this text, or a table shows it like this"),
+    "cause": (("--cause",), "CAUSE", "its error has exactly this cause, as `--by error` shows it"),
 }
 
 
@@ -46,7 +47,7 @@ def read_job_filter(arguments: argparse.Namespace, **more: Any) -> pb.MessageFil
 
 def hint_at_name(arguments: argparse.Namespace) -> str:
     """Return what to add to an empty result."""
-    return "; --job needs the whole name, as `sybline jobs figures` shows it" if arguments.job else ""
+    return ""
 
 
 def parse_queue_name(text: str) -> str:
@@ -75,11 +76,23 @@ class JobSelection:
 
     @classmethod
     async def load(
-        cls, client: MemberClient, arguments: argparse.Namespace, *, covers_failed: bool = False
+        cls,
+        client: MemberClient,
+        arguments: argparse.Namespace,
+        *,
+        covers_failed: bool = False,
+        with_waits: bool = False,
+        resolves_job: bool = True,
     ) -> "JobSelection":
         """Select the named queue, or else every queue with jobs that the user may see."""
         selection = cls(client, arguments)
-        await (selection._load_named(selection._named, covers_failed) if selection._named else selection._load_all())
+        if selection._named:
+            await selection._load_named(selection._named, covers_failed)
+        else:
+            await selection._load_all(pb.ListQueuesRequest(with_waits=with_waits))
+        if resolves_job:
+            scans = selection.list_scans(getattr(arguments, "state", None))
+            await selection.jobs.resolve_job(place for _, place in scans)
         return selection
 
     async def _load_named(self, name: str, covers_failed: bool) -> None:
@@ -90,8 +103,8 @@ class JobSelection:
         if routes_failures_elsewhere(queue) and covers_failed:
             self.notes.append(f"Queue {name} routes its failed jobs to another queue; name that one to cover them.")
 
-    async def _load_all(self) -> None:
-        found = await list_all(self.jobs.call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())
+    async def _load_all(self, request: pb.ListQueuesRequest) -> None:
+        found = await list_all(self.jobs.call, "Queues.ListQueues", request, pb.ListQueuesResponse())
         self.visible = {each.name: each for each in found.queues}
         parts = set(map(name_failed_queue, found.queues))
         queues = [

@@ -1,7 +1,7 @@
-"""`sybline jobs` alone: each job queue with its jobs by state, its workers, and why its jobs wait."""
+"""`sybline jobs` alone: each job queue with its jobs by state, its workers, and the member's reasons why they wait."""
 
-import asyncio
 from argparse import Namespace
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from sybline.cli.commands.job_selection import JobSelection, map_concurrently
@@ -9,72 +9,148 @@ from sybline.cli.commands.queue_messages import format_queue_command
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import CommandResult, format_table
 from sybline.client.job_views import queues as job_queues
-from sybline.client.job_views.queues import JOB_STATES, Wait
+from sybline.client.job_views.queues import JOB_STATES, Retries
 from sybline.util.shell import flag_words
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
-_SCANNING_S: Final = 3.0  # After this time, no further queue is scanned for retries.
-_LIMIT_FLAGS: Final = {"max_running": "max-running N", "rate_limit": "rate-limit RATE"}
+_SCANNED_MAX: Final = 10_000  # After this many jobs, no further queue is scanned for retries.
+_JOBS_PER_CALL: Final = 250  # The cost of a scan's call, in jobs.
+_QUEUES_SHOWN: Final = 25
+_QUEUES_EXPLAINED: Final = 10
+_LIMIT_FLAGS: Final = {"max_running": ("--max-running", "N"), "rate_limit": ("--rate-limit", "RATE")}
+_ADVICE: Final = {
+    "no_worker": "start a worker for this queue",
+    "single_worker": "raise that worker's concurrency",
+    "busy": "add workers",
+    "suspects": "add workers",
+}
 _NONE: Final = "no queue has jobs; a queue appears with its first Celery or dramatiq job, or its first worker"
+
+_Row = dict[str, Any]
 
 
 async def summarise(client: MemberClient, arguments: Namespace) -> CommandResult:
     """Show a table of the job queues, and below it each reason for a wait with its remedy."""
-    selection, now_s = await JobSelection.load(client, arguments), asyncio.get_running_loop().time
-    ends_s, one_scan = now_s() + _SCANNING_S, asyncio.Lock()
+    selection, tenant = await JobSelection.load(client, arguments, with_waits=True), arguments.tenant
+    if arguments.name and (failed := job_queues.name_failed_queue(selection.queues[0])):
+        with selection.noting(failed):
+            selection.visible[failed] = await selection.jobs.get_queue(failed)
 
-    async def describe(queue: pb.Queue) -> dict[str, Any]:
-        call, workers, tenants = selection.jobs.call, None, []
-        retries = job_queues.Retries({}, is_complete=False)
-        with selection.noting(queue.name):
-            queue = (await call("Queues.GetQueue", pb.GetQueueRequest(name=queue.name, with_consumers=True))).queue
-            workers = job_queues.count_workers(queue)
-            tenants = await job_queues.list_tenants(call, queue)
-            async with one_scan:
-                if now_s() < ends_s or not (queue.counts.ready or queue.counts.scheduled or queue.counts.delayed):
-                    retries = await job_queues.count_retries(call, queue)
-        counts = job_queues.count_jobs(queue, selection.visible.get(job_queues.name_failed_queue(queue)))
-        waits = job_queues.explain_waits(queue, workers, tenants)
-        return {
-            "queue": queue.name,
-            **{state: n if n is None else max(0, n + retries.changes.get(state, 0)) for state, n in counts.items()},
-            "retrying_is_exact": retries.is_complete,
-            "workers": workers,
-            "waits": [_describe_wait(each, queue.name, arguments) for each in waits],
+    def count(queue: pb.Queue) -> dict[str, int | None]:
+        return job_queues.count_jobs(queue, selection.visible.get(job_queues.name_failed_queue(queue)))
+
+    def rank(queue: pb.Queue) -> tuple[int, ...]:
+        return job_queues.rank(count(queue), is_held=bool(queue.waits.reasons) or job_queues.may_hold_tenants(queue))
+
+    queues = sorted(selection.queues, key=rank)
+    shown = len(queues) if tenant or arguments.output == "json" else _QUEUES_SHOWN
+    queues[:shown] = await map_concurrently(lambda each: _explain(selection, each), queues[:shown])
+    retries, rows = await _count_retries(selection, [] if tenant else queues[:shown]), []
+    for queue in queues:
+        changes, is_exact = retries.get(queue.name, Retries({}, not job_queues.count_due_or_later(queue)))
+        rows.append(
+            {
+                "queue": queue.name,
+                **{state: n if n is None else max(0, n + changes.get(state, 0)) for state, n in count(queue).items()},
+                "retrying_is_exact": is_exact,
+                "workers": queue.waits.workers if queue.HasField("waits") else None,
+                "waits": describe_waits(queue, arguments),
+                "omitted_tenants": queue.waits.omitted_groups,
+            }
+        )
+    if not all(each.HasField("waits") for each in queues[:shown]) and not selection.notes:
+        selection.notes.append("Only a member of release 0.12.0 or later counts workers, and says why jobs wait.")
+    if tenant:
+        rows = [row for row in rows if any(wait["tenant"] for wait in row["waits"])]
+        lines = [*_format_waits(rows)][1:] or [escape_controls(f"tenant {tenant} has no due job, and is not paused")]
+    else:
+        selection.notes += _list_gaps(rows[:shown])
+        lines = [*_format_counts(rows), *_format_waits(rows)] if rows else [_NONE]
+    return selection.report({"queues": sorted(rows, key=lambda row: row["queue"])}, lines)
+
+
+async def _explain(selection: JobSelection, queue: pb.Queue) -> pb.Queue:
+    """Return a queue with the reasons of its tenants, which a listing lacks."""
+    arguments = selection.jobs.arguments
+    tenants = [arguments.tenant] if arguments.tenant and (queue.counts.ready or queue.flow.paused_groups) else []
+    if queue.HasField("waits") and not (tenants or job_queues.may_hold_tenants(queue)):
+        return queue
+    most = job_queues.TENANTS_NAMED_ALONE if arguments.name else job_queues.TENANTS_NAMED
+    with selection.noting(queue.name):
+        queue = await selection.jobs.explain_waits(queue.name, tenants, most)
+    return queue
+
+
+async def _count_retries(selection: JobSelection, queues: Sequence[pb.Queue]) -> dict[str, Retries]:
+    """Scan the smallest queues first, since only these scans make the summary slow."""
+    found, left = {}, _SCANNED_MAX
+    for queue in sorted(filter(job_queues.count_due_or_later, queues), key=job_queues.count_due_or_later):
+        if left > 0:
+            with selection.noting(queue.name):
+                found[queue.name] = await job_queues.count_retries(selection.jobs.call, queue)
+        left -= job_queues.count_due_or_later(queue) + _JOBS_PER_CALL
+    return found
+
+
+def describe_waits(queue: pb.Queue, arguments: Namespace) -> list[dict[str, str]]:
+    """Return the reasons of a queue, each with its remedy."""
+    return [
+        {
+            "kind": each.kind,
+            "tenant": each.group,
+            "text": each.text,
+            "remedy": _name_remedy(each, queue.name, arguments),
         }
+        for each in job_queues.list_waits(queue)
+    ]
 
-    rows = await map_concurrently(describe, selection.queues)
+
+def _name_remedy(wait: pb.Wait, queue: str, arguments: Namespace) -> str:
+    tenant = flag_words("--tenant", wait.group)
+    if wait.policy:
+        return f"change the {wait.policy}"
+    if wait.kind == "paused":
+        return format_queue_command(arguments, "resume", queue, *tenant)
+    if wait.kind in _LIMIT_FLAGS:
+        return format_queue_command(arguments, "update", queue, *tenant, *_LIMIT_FLAGS[wait.kind])
+    return _ADVICE.get(wait.kind, "")
+
+
+def _list_gaps(rows: Sequence[_Row]) -> Iterator[str]:
+    if omitted := sum(row["omitted_tenants"] for row in rows):
+        yield f"{format_count(omitted, 'held tenant')} went unnamed; `sybline jobs --tenant NAME` explains any one."
     if inexact := sum(not row["retrying_is_exact"] for row in rows):
         text = f"Retries were not all counted in {format_count(inexact, 'queue')} (+), and may count as waiting"
-        selection.notes.append(f"{text} or scheduled.")
+        yield f"{text} or scheduled."
     if unknown := sum(row["failed"] is None for row in rows):
         text = f"The failed jobs of {format_count(unknown, 'queue')} (?) are in a shared queue, or one that you may"
-        selection.notes.append(f"{text} not see.")
-    return selection.report({"queues": rows}, _format(rows) if rows else [_NONE])
+        yield f"{text} not see."
 
 
-def _describe_wait(wait: Wait, queue: str, arguments: Namespace) -> dict[str, str]:
-    tenant = flag_words("--tenant", wait.tenant)
-    is_common = wait.is_per_tenant and not wait.tenant
-    if wait.kind == "paused":
-        remedy = format_queue_command(arguments, "overrides" if is_common else "resume", queue, *tenant)
-    elif wait.kind in _LIMIT_FLAGS:
-        limit = f"--{'tenant-' * is_common}{_LIMIT_FLAGS[wait.kind]}"
-        remedy = format_queue_command(arguments, "update", queue, *tenant, *limit.split())
-    else:
-        remedy = "start a worker for this queue" if wait.kind == "no_worker" else "add workers"
-    return {"kind": wait.kind, "tenant": wait.tenant, "text": wait.text, "remedy": remedy}
-
-
-def _format(rows: list[dict[str, Any]]) -> list[str]:
-    def format_cell(row: dict[str, Any], key: str) -> str:
+def _format_counts(rows: Sequence[_Row]) -> list[str]:
+    def format_cell(row: _Row, key: str) -> str:
         return "?" if row[key] is None else f"{row[key]:,}" + "+" * (key == "retrying" and not row["retrying_is_exact"])
 
-    keys = (*JOB_STATES, "workers")
-    cells = [(row["queue"], *(format_cell(row, key) for key in keys)) for row in rows]
+    keys, others = (*JOB_STATES, "workers"), rows[_QUEUES_SHOWN:]
+    cells = sorted((row["queue"], *(format_cell(row, key) for key in keys)) for row in rows[:_QUEUES_SHOWN])
     lines = format_table([("QUEUE", *map(str.upper, keys)), *cells])
-    for row in rows:
-        for wait in row["waits"]:
-            lines += ["", *map(escape_controls, (f"{row['queue']}: {wait['text']}", f"  Remedy: {wait['remedy']}"))]
+    if others:
+        waiting, failed = (sum(row[key] or 0 for row in others) for key in ("waiting", "failed"))
+        text = f"and {format_count(len(others), 'more queue')} with {waiting:,} waiting and {failed:,} failed jobs"
+        lines.append(f"{text}; --output json lists all")
     return lines
+
+
+def _format_waits(rows: Sequence[_Row]) -> Iterator[str]:
+    held = [row for row in rows if row["waits"] or row["omitted_tenants"]]
+    for row in held[:_QUEUES_EXPLAINED]:
+        for wait in row["waits"]:
+            yield from ("", escape_controls(f"{row['queue']}: {wait['text']}"))
+            if wait["remedy"]:
+                yield escape_controls(f"  Remedy: {wait['remedy']}")
+        if row["omitted_tenants"]:
+            more = format_count(row["omitted_tenants"], "more tenant")
+            yield from ("", escape_controls(f"{row['queue']}: Pauses or limits hold back {more}."))
+    if held[_QUEUES_EXPLAINED:]:
+        yield from ("", "Jobs also wait in further queues; `sybline jobs QUEUE` says why.")

@@ -1,19 +1,19 @@
 """`sybline jobs …`: the jobs of all queues, in a job team's words."""
 
+import sys
 import time
-from argparse import Namespace
+from argparse import SUPPRESS, Namespace
 from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
-from sybline.cli.command_groups import CommandGroup, argument
+from sybline.cli.command_groups import AdminCommand, CommandGroup, argument, mutually_exclusive
 from sybline.cli.commands import job_figures, job_history, job_page
 from sybline.cli.commands.job_changes import CANCEL, RETRY, RUN_NOW, ChangeCommand
 from sybline.cli.commands.job_selection import (
     JobSelection,
     add_job_filter,
-    hint_at_name,
     parse_queue_name,
     read_job_filter,
 )
@@ -31,7 +31,7 @@ from sybline.cli.output import (
 )
 from sybline.client.job_views.operations import FoundJob
 from sybline.client.job_views.queues import JOB_STATES, effective_options, routes_failures_elsewhere
-from sybline.client.job_views.scans import Counts
+from sybline.client.job_views.scans import PAGE_SIZE, Counts, Scan
 from sybline.queue_options import count_messages
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
@@ -42,6 +42,7 @@ Without a command, it shows each job queue: its jobs by state, its workers, and 
 
 examples:
   sybline jobs                                             what waits, and why
+  sybline jobs orders --tenant acme                        why one tenant's jobs wait
   sybline jobs list --state failed --since 1h              recent failures with their errors
   sybline jobs list --state failed --by error              count the failures by cause
   sybline jobs show JOB_ID                                 what happened to one job
@@ -52,16 +53,25 @@ examples:
 
 Exit status: 0 on success, 1 if the request failed or a change is incomplete, 2 for invalid arguments.
 """,
-    alone=summarise,
+    alone=AdminCommand(
+        summarise,
+        (
+            argument("--queue", dest="name", type=parse_queue_name, help=SUPPRESS),
+            argument("--tenant", "--group", type=require_utf8, metavar="NAME", help="say only why its jobs wait"),
+        ),
+        may_watch=True,
+    ),
 )
 _CELL_CHARACTERS: Final = 60
-_OUTCOMES: Final = {"done": "done", "retrying": "retried", "failed": "failed", "unknown": "unknown"}  # By state.
+_CELL_BYTES: Final = 4 * _CELL_CHARACTERS
+_OUTCOMES: Final = {each: each for each in ("done", "retried", "failed", "unknown")} | {"retrying": "retried"}
 _FIELDS: Final = {"job": "job", "tenant": "group", "error": "cause"}  # The API's names, by those of --by.
 _QUEUE: Final = argument(
     "name", nargs="?", type=parse_queue_name, metavar="QUEUE", help="only this queue (default: all with jobs)"
 )
-_COUNT: Final = argument(
-    "--count", type=integer_parser(1, 10_000), default=20, help="most jobs to show (default: %(default)s)"
+_COUNT: Final = mutually_exclusive(
+    argument("--count", type=integer_parser(1), default=20, help="most jobs to show (default: %(default)s)"),
+    argument("--all", dest="count", action="store_const", const=sys.maxsize, help="show every match"),
 )
 
 
@@ -82,15 +92,16 @@ async def _list(client: MemberClient, arguments: Namespace) -> CommandResult:
     for queue, place in selection.list_scans(arguments.state):
         with selection.noting(place):
             left, is_failed = arguments.count + 1 - len(found), place != queue.name or arguments.state == "failed"
-            page = await selection.jobs.find(place, wanted, left, cursor="", start="", newest_first=is_failed)
-            found += [(queue.name, each) for each in page.messages]
+            request = pb.FindMessagesRequest(name=place, filter=wanted, page_size=PAGE_SIZE, newest_first=is_failed)
+            request.body_bytes_max = 0 if arguments.output == "json" else _CELL_BYTES
+            found += [(queue.name, each) for each in (await selection.jobs.run(Scan(request, left))).messages]
         if len(found) > arguments.count:
             del found[arguments.count :]
-            selection.notes.append(f"More than {arguments.count:,} jobs match; narrow the filter, or raise --count.")
+            selection.notes.append(f"More than {arguments.count:,} jobs match; narrow the filter, or use --all.")
             break
     rows = [_describe_job(*each, now_ms=time.time_ns() // 1_000_000) for each in found]
-    none = f"no job matches{hint_at_name(arguments)}; finished ones are in `sybline jobs history`"
-    data = {"jobs": [{"queue": queue, "tenant": each.group, **as_dict(each)} for queue, each in found]}
+    none = "no job matches; finished ones are in `sybline jobs history`"
+    data = {"jobs": [{"queue": queue, **job_page.job_as_dict(each)} for queue, each in found]}
     return selection.report(data, format_table(without_empty_columns(rows)) if rows else [none])
 
 
@@ -134,12 +145,12 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
         with selection.noting(queue.name):
             job = await selection.jobs.find_job(queue.name, arguments.job_id, places)
             if job.messages or job.state == "done":
-                return job_page.describe_job(job, arguments.job_id, queue=queue.name)
+                return await job_page.describe_job(selection.jobs, job, queue=queue.name)
             ended += [(job, queue.name)] if job.history.runs else []  # Its retry may be in another queue.
             selection.notes += job.notes
     missing = FoundJob([], pb.FindJobRunsResponse(), []), ""
     job, name = max(ended, key=lambda each: each[0].history.runs[0].ended_at_ms, default=missing)
-    return job_page.describe_job(job._replace(notes=selection.notes), arguments.job_id, queue=name)
+    return await job_page.describe_job(selection.jobs, job._replace(notes=selection.notes), queue=name)
 
 
 def _declare(name: str, text: str, change: ChangeCommand, states: Sequence[str], question: str) -> None:
@@ -168,7 +179,9 @@ JOBS.command(
     "figures",
     "show outcomes, wait and run time of each job name in the last hour",
     _QUEUE,
-    argument("--job", type=require_utf8, metavar="NAME", help="only the job with this whole name"),
+    argument(
+        "--job", type=require_utf8, metavar="NAME", help="only the job with this name, with or without its module"
+    ),
     may_watch=True,
 )(job_figures.list_jobs)
 
@@ -177,7 +190,7 @@ JOBS.command(
     "history", "show finished runs, newest first", _QUEUE, _COUNT, partial(add_job_filter, states=tuple(_OUTCOMES))
 )
 async def _history(client: MemberClient, arguments: Namespace) -> CommandResult:
-    selection, runs = await JobSelection.load(client, arguments), list[tuple[str, pb.JobRun]]()
+    selection, runs = await JobSelection.load(client, arguments, resolves_job=False), list[tuple[str, pb.JobRun]]()
     wanted, outcomes = read_job_filter(arguments), [_OUTCOMES[arguments.state]] if arguments.state else []
     begins_ms = 0
     for queue in selection.queues:
@@ -194,7 +207,7 @@ async def _history(client: MemberClient, arguments: Namespace) -> CommandResult:
     rows = [{"QUEUE": queue, **job_history.describe_run(each)} for queue, each in runs[: arguments.count]]
     lines = format_table(without_empty_columns(rows)) if rows else ["no run matches"]
     if len(runs) > arguments.count:
-        selection.notes.append(f"More than {arguments.count:,} runs match; narrow the filter, or raise --count.")
+        selection.notes.append(f"More than {arguments.count:,} runs match; narrow the filter, or use --all.")
     elif begins_ms > (arguments.since or 0):
         lines.append(f"Runs before {job_history.format_time(begins_ms)} may not be recorded.")
     shown = [{"queue": queue, "tenant": each.group, **as_dict(each)} for queue, each in runs[: arguments.count]]

@@ -16,7 +16,7 @@ from sybline.cli.output import (
     with_owner_column,
     without_empty_columns,
 )
-from sybline.client.job_views.queues import name_groups
+from sybline.client.job_views.queues import count_consumers, name_groups
 from sybline.console.troubles import describe_delivery_throttle
 from sybline.limits import TTL_MS_MAX
 from sybline.queue_options import (
@@ -35,6 +35,7 @@ from sybline.v1 import queues_pb2 as pb
 NOBODY: Final = "role:DENY"  # see QueueAccess in queues.proto
 _NOT_OF_STREAMS: Final = ("failed messages", "ready", "unacked", "totals")
 _BODY_CHARACTERS: Final = 60
+_REASONS: Final = {"discarded": "rejected"}  # The API's word sounds as if they were gone.
 
 _Row = dict[str, str]  # cells by column
 
@@ -60,7 +61,7 @@ def _queue_row(queue: pb.Queue) -> _Row:
         "DELAYED": f"{counts.delayed:,}",
         "SIZE": format_bytes(counts.bytes),
         "OLDEST": format_duration(counts.oldest_ms) if counts.oldest_ms else "-",
-        "CONSUMERS": "-" if queue.HasField("stream") else str(counts.consumers),  # The log has no readers.
+        "CONSUMERS": "-" if queue.HasField("stream") else str(count_consumers(queue)),  # The log has no readers.
         "RETAINED": f"{counts.retained:,}" if queue.HasField("stream") else "",
         "SCHEDULED": _format_nonzero(counts.scheduled),
         "BLOCKED": _format_nonzero(counts.blocked),
@@ -104,7 +105,7 @@ def describe_queue(queue: pb.Queue, largest: pb.ListGroupsResponse | None = None
         ("totals", f"{totals.published:,} published, {totals.acked:,} acked, {totals.returned:,} nacked"),
         ("redriven", f"{totals.redriven:,}" if totals.redriven else ""),
         *((f"removed, {reason}", f"{number:,}") for reason, number in sorted(totals.removed.items())),
-        *((f"dead letters, {reason}", f"{number:,}") for reason, number in sorted(totals.dead_lettered.items())),
+        *((f"dead letters, {_REASONS.get(why, why)}", f"{n:,}") for why, n in sorted(totals.dead_lettered.items())),
         *status_rows(queue),
     ]
     if queue.HasField("stream"):
@@ -193,7 +194,8 @@ def _describe_failure_handling(queue: pb.Queue, options: QueueOptions) -> str:
     target = describe_dead_letter_target(queue, options)
     if not options.max_attempts:
         return f"requeued; rejected ones go to {target}" if target else "requeued"
-    return f"{f'go to {target}' if target else 'are deleted'} at failure {options.max_attempts}"
+    sooner = ", or at once if the job raises and is not retried" if queue.HasField("job_defaults") else ""
+    return f"{f'go to {target}' if target else 'are deleted'} at failure {options.max_attempts}{sooner}"
 
 
 def describe_access(access: pb.QueueAccess) -> str:

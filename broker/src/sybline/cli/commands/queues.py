@@ -68,15 +68,15 @@ _IDS: Final = repeatable(
 
 @QUEUES.command("list", "list the queues that you may see", PREFIX)
 async def _list_queues(client: MemberClient, arguments: Namespace) -> CommandResult:
-    found = await list_all(
-        client.call, "Queues.ListQueues", pb.ListQueuesRequest(prefix=arguments.prefix), pb.ListQueuesResponse()
-    )
+    request = pb.ListQueuesRequest(prefix=arguments.prefix, with_waits=True)
+    found = await list_all(client.call, "Queues.ListQueues", request, pb.ListQueuesResponse())
     return CommandResult(found, "\n".join(list_queues_table(found.queues)))
 
 
 @QUEUES.command("show", "show the options, counters, consumers and largest groups of a queue", _NAME, may_watch=True)
 async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
-    response = await client.call("Queues.GetQueue", pb.GetQueueRequest(name=arguments.name, with_consumers=True))
+    request = pb.GetQueueRequest(name=arguments.name, with_consumers=True, with_waits=True)
+    response = await client.call("Queues.GetQueue", request)
     largest = await _list_largest_groups(client, arguments.name)
     shown = as_dict(response.queue) | ({} if largest is None else {"largest_groups": as_dict(largest)["groups"]})
     return CommandResult(shown, describe_queue(response.queue, largest))

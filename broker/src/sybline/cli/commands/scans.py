@@ -4,18 +4,18 @@ import contextlib
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import grpc
 
-from sybline.cli.arguments import print_diagnostics
+from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.member_client import CallFailed, MemberClient
 from sybline.cli.signals import run_shielded
 from sybline.client.job_views.operations import JobOperations
 from sybline.client.job_views.scans import Scan, Take
-from sybline.util.text import format_count
+from sybline.util.text import escape_controls, format_count, is_short_for
 from sybline.v1 import queues_pb2 as pb
 
 _PROGRESS_AFTER_S: Final = 1.0
@@ -73,7 +73,36 @@ class Jobs(JobOperations):
         codes = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND
         return isinstance(error, CallFailed) and error.code in codes
 
+    async def resolve_job(self, queues: Iterable[str]) -> None:
+        """Replace a `--job` without its module by the whole name in these queues, once for each command.
+
+        The member compares whole names, so that no change covers two jobs. Only a change searches on for a second one.
+        """
+        given, found = getattr(self.arguments, "job", None), set[str]()
+        if not given or hasattr(self.arguments, "short_job"):
+            return
+        self.arguments.short_job = given
+
+        def take(response: pb.CountMessagesResponse) -> bool:
+            found.update(each.value for each in response.tallies[0].values if is_short_for(given, each.value))
+            return given in found or (bool(found) and not hasattr(self.arguments, "yes"))
+
+        for queue in (each for each in queues if given not in found):
+            try:
+                await self.run(Scan(pb.CountMessagesRequest(name=queue, by=["job"])), take)
+            except CallFailed as error:
+                if not self.is_unsearchable(error):  # The command itself reports such a queue.
+                    raise
+        if found and given not in found:
+            if len(found) > 1:
+                raise UsageError(escape_controls(f"--job {given} fits {' and '.join(sorted(found)[:5])}; give one"))
+            [self.arguments.job] = found
+            print_diagnostics([escape_controls(f"--job {given} stands for {self.arguments.job}")], kind="note: ")
+
     async def run(self, scan: Scan, take: Take | None = None) -> Any:
+        if scan.request.filter.job and scan.method != "FindJobRuns":  # A history is searched loosely.
+            await self.resolve_job([scan.request.name])
+            scan.request.filter.job = self.arguments.job
         is_change, progress = scan.method.endswith("Matching"), scan.total.progress
 
         def describe() -> str:

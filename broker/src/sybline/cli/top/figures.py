@@ -114,7 +114,8 @@ class ClusterPoller:
         return found
 
     async def _list_queues(self, vhost: str) -> Sequence[queues_pb2.Queue]:
-        call, request = partial(self._connection.call, vhost=vhost), queues_pb2.ListQueuesRequest(prefix=self._prefix)
+        call = partial(self._connection.call, vhost=vhost)
+        request = queues_pb2.ListQueuesRequest(prefix=self._prefix, with_waits=True)
         return (await list_all(call, "Queues.ListQueues", request, queues_pb2.ListQueuesResponse())).queues
 
     async def _list_members(self) -> admin_pb2.Membership:

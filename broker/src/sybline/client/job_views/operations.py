@@ -49,6 +49,12 @@ class JobOperations(ABC):
         queue: pb.Queue = (await self.call("Queues.GetQueue", pb.GetQueueRequest(name=name))).queue
         return queue
 
+    async def explain_waits(self, name: str, tenants: Sequence[str], most: int = 0) -> pb.Queue:
+        """Return a queue with the reasons why its jobs wait, also for these tenants, or else for `most` held ones."""
+        request = pb.GetQueueRequest(name=name, with_waits=True, groups=tenants, groups_max=most)
+        queue: pb.Queue = (await self.call("Queues.GetQueue", request)).queue
+        return queue
+
     async def find(
         self, queue: str, wanted: pb.MessageFilter, limit: int, *, cursor: str, start: str, newest_first: bool
     ) -> pb.FindMessagesResponse:

@@ -1,30 +1,19 @@
 """Describes a queue in a job team's words, for `sybline jobs` and the console: its jobs by state, and why they wait."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from sybline.client.listing import Calling
 from sybline.jobs.frameworks import DRAMATIQ_FAILED
-from sybline.queue_options.rates import Rate
-from sybline.util.text import format_count
 from sybline.v1 import queues_pb2 as pb
 
 JOB_STATES: Final = ("waiting", "scheduled", "running", "retrying", "failed")
 DUE: Final = (pb.MESSAGE_STATE_READY, pb.MESSAGE_STATE_BLOCKED)
 NOT_DUE: Final = (pb.MESSAGE_STATE_SCHEDULED, pb.MESSAGE_STATE_DELAYED)
 _EXAMINED_MAX: Final = 5_000  # Due jobs. A member reads this many in about 0.1 s.
-_TENANTS_NAMED: Final = 3
-_BUSY_AFTER_MS: Final = 1_000
-
-
-class Wait(NamedTuple):
-    """One reason why jobs wait."""
-
-    kind: str  # paused, no_worker, max_running, rate_limit, suspects or busy
-    text: str
-    is_per_tenant: bool = False
-    tenant: str = ""  # Empty if the limit holds for every tenant, and their names are not known.
+TENANTS_NAMED: Final = 3  # For each queue of a summary.
+TENANTS_NAMED_ALONE: Final = 20  # For a single queue.
 
 
 class Retries(NamedTuple):
@@ -86,6 +75,11 @@ def count_jobs(queue: pb.Queue, failed_in: pb.Queue | None) -> dict[str, int | N
     )
 
 
+def rank(jobs: Mapping[str, int | None], *, is_held: bool) -> tuple[int, ...]:
+    """Return a queue's place in a summary, which has no room for all. `jobs` are those of `count_jobs`."""
+    return not is_held, -(jobs["waiting"] or 0) - (jobs["running"] or 0), -(jobs["failed"] or 0)
+
+
 def _has_only_failures(queue: pb.Queue) -> bool:
     return not queue.routing_keys or (queue.counts.dead_letters >= queue.counts.ready > 0 and not is_job_queue(queue))
 
@@ -109,75 +103,21 @@ async def count_retries(call: Calling, queue: pb.Queue) -> Retries:
     return Retries(changes, is_complete)
 
 
-def count_workers(queue: pb.Queue) -> int:
-    """Count the workers of a queue that GetQueue has returned with its consumers."""
-    return len({each.client_name or each.session for each in queue.consumers})
+def count_consumers(queue: pb.Queue) -> int:
+    """Return the workers if the member has counted them. `counts.consumers` lacks those that have got nothing."""
+    return queue.waits.workers if queue.HasField("waits") else queue.counts.consumers
 
 
-async def list_tenants(call: Calling, queue: pb.Queue) -> list[pb.GroupException]:
-    """Return the tenants that a limit may hold back: those with overrides, and the largest. It needs no scan."""
-    if not queue.counts.blocked:
-        return []
-    largest = await call("Queues.ListGroups", pb.ListGroupsRequest(name=queue.name))
-    tenants = {each.name: pb.GroupException(group=each.name, messages=each.messages) for each in largest.groups}
-    if queue.flow.group_exceptions:
-        request = pb.ListGroupExceptionsRequest(name=queue.name, page_size=1_000)
-        tenants |= {each.group: each for each in (await call("Queues.ListGroupExceptions", request)).groups}
-    return sorted(tenants.values(), key=lambda each: (not each.options.paused, -each.messages))
+def count_due_or_later(queue: pb.Queue) -> int:
+    """Return the number of jobs among which `count_retries` must look."""
+    return 0 if _has_only_failures(queue) else queue.counts.ready + queue.counts.scheduled + queue.counts.delayed
 
 
-def explain_waits(queue: pb.Queue, workers: int | None = None, tenants: Sequence[pb.GroupException] = ()) -> list[Wait]:
-    """Return why due jobs wait. Without `workers`, only those that have recently got a job are known."""
-    counts, flow, options = queue.counts, queue.flow, effective_options(queue)
-    if flow.held_by == "paused":
-        return [Wait("paused", "The queue is paused.")]
-    if not counts.ready or _has_only_failures(queue):
-        return []
-    of_tenants = [wait for each in tenants for wait in _explain_tenant(queue, each)][:_TENANTS_NAMED]
-    waits = [*_explain_queue_limit(queue, options), *(of_tenants or _explain_any_tenant(queue))]
-    if not counts.leased and (not (counts.consumers or waits) if workers is None else not workers):
-        return [Wait("no_worker", "No worker takes jobs from this queue."), *waits]
-    is_served = counts.leased or (workers and counts.oldest_ms >= _BUSY_AFTER_MS)  # Their slots may run other queues.
-    # Between an ack and the next delivery, one job of a limited tenant is deliverable.
-    if is_served and counts.ready - counts.blocked > len(of_tenants) and waits == of_tenants:
-        waits.append(Wait("busy", "All workers are busy."))
-    return waits
+def may_hold_tenants(queue: pb.Queue) -> bool:
+    """Return whether GetQueue may know further reasons for a wait, which ListQueues leaves out."""
+    return bool(queue.counts.blocked or queue.flow.paused_groups)
 
 
-def _explain_queue_limit(queue: pb.Queue, options: pb.QueueOptions) -> Iterator[Wait]:
-    if queue.flow.held_by == "max_unacked":
-        yield Wait("max_running", f"The queue may run only {format_count(options.max_unacked, 'job')} at a time.")
-    elif queue.flow.held_by == "rate_limit":
-        rate = Rate.of(options.rate_limit, options.rate_period_ms)
-        yield Wait("rate_limit", f"The queue is at its rate limit of {rate}.")
-    elif queue.flow.held_by_suspects:
-        yield Wait("suspects", "Jobs that may have killed their workers run one at a time.")
-
-
-def _explain_tenant(queue: pb.Queue, tenant: pb.GroupException) -> Iterator[Wait]:
-    own, common, flow = tenant.options, effective_options(queue), queue.flow
-    subject = f"Tenant {tenant.group} has {format_count(tenant.messages, 'job')}, and"
-    cap = own.max_unacked or common.group_max_unacked
-    rate = Rate.of(own.rate_limit, own.rate_period_ms)
-    if not own.rate_limit:
-        rate = Rate.of(common.group_rate_limit, common.group_rate_period_ms)
-    is_at_cap = 0 < cap < tenant.messages and (flow.held_by == "group_max_unacked" or queue.counts.leased + 1 >= cap)
-    is_at_rate = rate.limit and flow.groups_held_by == "group_rate_limit"
-    if not tenant.messages:
-        return
-    if own.paused:
-        yield Wait("paused", f"{subject} is paused.", True, tenant.group)
-    elif is_at_rate or (own.rate_limit and not is_at_cap and tenant.messages > rate.burst):
-        yield Wait("rate_limit", f"{subject} a rate limit of {rate}.", True, tenant.group)
-    elif is_at_cap:
-        yield Wait("max_running", f"{subject} may run only {cap:,} at a time.", True, tenant.group)
-
-
-def _explain_any_tenant(queue: pb.Queue) -> Iterator[Wait]:
-    held_by = queue.flow.held_by or queue.flow.groups_held_by
-    if held_by == "group_paused":
-        yield Wait("paused", "Their tenants are paused.", True)
-    elif held_by == "group_rate_limit":
-        yield Wait("rate_limit", "Their tenants are at their rate limits.", True)
-    elif held_by == "group_max_unacked" or (queue.counts.blocked == queue.counts.ready and not held_by):
-        yield Wait("max_running", "Their tenants run as many jobs as they may.", True)
+def list_waits(queue: pb.Queue) -> list[pb.Wait]:
+    """Return the member's reasons why jobs wait. Failed jobs wait for no worker."""
+    return [] if _has_only_failures(queue) else list(queue.waits.reasons)

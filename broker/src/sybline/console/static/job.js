@@ -4,10 +4,11 @@ import { fetchData, loadVerdicts, noteJobs } from "./api.js";
 import { command } from "./dialog.js";
 import { h, icon, moment, pairs, setText } from "./dom.js";
 import { drawRuns } from "./job_runs.js";
+import { drawWaits } from "./job_waits.js";
 import { update, watch, weighTime } from "./live.js";
 import { drawError, drawMessage, drawState } from "./message_details.js";
 import { actionButtons, BODY_BYTES } from "./message_list.js";
-import { callWhenFree, scan } from "./scan.js";
+import { callWhenFree, labelOf, scan } from "./scan.js";
 import { speakOfJobs } from "./words.js";
 
 const RUNS_MAX = 100;
@@ -65,6 +66,13 @@ function drawStored([name, stored], runs) {
   return h("section.card.whole", drawMessage(queue, message, actionButtons(queue, message)));
 }
 
+/** Keep the reasons that hold for one job. */
+const ownWaits = (queue, { group }) => ({
+  ...queue,
+  waits: queue.waits.filter(({ kind, tenant }) => kind !== "turn" && ["", group].includes(tenant)),
+  omitted_tenants: 0,
+});
+
 /** Draw a job that has no message any more, from its last run. */
 function drawFinished(run) {
   const facts = [
@@ -102,10 +110,13 @@ export function jobPage(main) {
     const [beganMs, filter, notes] = [performance.now(), { job_id: id }, []],
       history = await findRuns(name, filter, notes, () => body.isConnected),
       found = await findMessages(name, filter, notes, () => body.isConnected && history.runs[0]?.outcome !== "done");
-    return { history, found, notes, total: weighTime(beganMs) };
+    const [place, job] = found[0] ?? [],
+      isDue = job?.job_state !== "failed" && ["ready", "blocked"].includes(labelOf(job?.state)),
+      queue = isDue && (await fetchData("job-queue", { name: place, tenant: job.group }));
+    return { history, found, notes, queue, total: weighTime(beganMs) };
   }
 
-  function draw({ history, found, notes }) {
+  function draw({ history, found, notes, queue }) {
     const [last] = history.runs,
       // An earlier failure is not the end of a job that this page has seen in a queue since.
       isOpen = ["retried", "unknown", undefined, ...(known?.state ? ["failed"] : [])].includes(last?.outcome);
@@ -115,6 +126,7 @@ export function jobPage(main) {
     setText(title, known ? known.call || known.job || id : isSettled ? `Job ${id} was not found` : "Searching …");
     update(
       body,
+      queue && h("ul.card.waits", { "aria-label": "Why it waits" }, drawWaits(ownWaits(queue, found[0][1]))),
       found.map((each) => drawStored(each, history.runs)),
       !isSettled && h("p.soft", "The job is not in its queue. Looking for its last run …"),
       isSettled && !found.length && (last ? drawFinished(last) : known && h("p.soft", GONE)),

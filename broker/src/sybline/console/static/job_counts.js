@@ -31,16 +31,19 @@ export function examiner(shown, redraw, { namesTenants = true } = {}) {
     isStopped = false;
 
   async function examine(queue) {
-    const ask = (what) => fetchData(what, { name: queue.name, vhost: queue.vhost }).catch(() => null); // It stays inexact.
-    const waits = namesTenants && queue.jobs.waiting ? (await ask("job-queue"))?.waits : null;
-    known.set(keyOf(queue), { waits, ...(mayTry("PeekQueue", queue) && (await ask("retries"))) });
+    const query = { name: queue.name, vhost: queue.vhost, brief: true },
+      ask = (what) => fetchData(what, query).catch(() => null); // It stays inexact.
+    const explained = namesTenants && queue.may_hold_tenants ? await ask("job-queue") : null,
+      retries = mayHaveRetries(queue.jobs) && mayTry("PeekQueue", queue) && (await ask("retries"));
+    known.set(keyOf(queue), { explained, ...retries });
     if (!isStopped) steadily(redraw);
   }
 
   async function round() {
     const beganMs = performance.now();
     for (const queue of shown()) {
-      if (isStopped || !mayHaveRetries(queue.jobs) || performance.now() > beganMs + ROUND_MS) known.delete(keyOf(queue));
+      const isIdle = !mayHaveRetries(queue.jobs) && !queue.may_hold_tenants;
+      if (isStopped || isIdle || performance.now() > beganMs + ROUND_MS) known.delete(keyOf(queue));
       else await examine(queue);
     }
     return { total: weighTime(beganMs) };
@@ -50,7 +53,8 @@ export function examiner(shown, redraw, { namesTenants = true } = {}) {
     const found = (mayHaveRetries(queue.jobs) ? known.get(keyOf(queue)) : { is_complete: true }) ?? {};
     const add = ([state, jobs]) => [state, jobs === null ? null : Math.max(0, jobs + (found.changes?.[state] ?? 0))];
     const jobs = Object.fromEntries(Object.entries(queue.jobs).map(add));
-    return { ...queue, jobs, isExact: Boolean(found.is_complete), waits: (jobs.waiting && found.waits) || queue.waits };
+    const { waits, omitted_tenants } = (queue.may_hold_tenants && known.get(keyOf(queue))?.explained) || queue;
+    return { ...queue, jobs, isExact: Boolean(found.is_complete), waits, omitted_tenants };
   }
 
   function end() {
@@ -108,7 +112,7 @@ function drawRows(queue) {
   const name = h("a", { href: keyOf(queue), title: queue.name }, queue.name);
   return [
     h("tr", { "data-key": keyOf(queue) }, h("td.name", name, h("small.in", vhostOf(queue))), cells),
-    h("tr.why", { "data-key": `why ${keyOf(queue)}` }, h("td", { colspan: 6 }, h("ul.waits", drawWaits(queue, queue.waits)))),
+    h("tr.why", { "data-key": `why ${keyOf(queue)}` }, h("td", { colspan: 6 }, h("ul.waits", drawWaits(queue)))),
   ];
 }
 

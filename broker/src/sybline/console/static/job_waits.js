@@ -1,7 +1,7 @@
 // Why the jobs of a queue wait, each reason with its remedy.
 import { call, mayTry } from "./api.js";
 import { ask, clusterCommand } from "./dialog.js";
-import { button, h } from "./dom.js";
+import { button, count, h } from "./dom.js";
 
 const LIMITS = {
   max_running: {
@@ -15,7 +15,12 @@ const LIMITS = {
     field: { label: "Jobs that may start", hint: "such as 50/s or 1000/m" },
   },
 };
-const ADVICE = { no_worker: "Start a worker for it.", busy: "Add workers.", suspects: "Another worker speeds that up." };
+const ADVICE = {
+  no_worker: "Start a worker for it.",
+  busy: "Add workers.",
+  single_worker: "Raise its concurrency.",
+  suspects: "Another worker speeds that up.",
+};
 
 /** Set options of a queue or of one of its tenants, and return the warnings as sentences. */
 async function change({ name, vhost }, tenant, options) {
@@ -39,28 +44,33 @@ const resume = (queue, { tenant, text }) =>
     run: async () => `${tenant || queue.name} is resumed.${await change(queue, tenant, { paused: false })}`,
   });
 
-function raiseLimit(queue, { kind, text, tenant, is_per_tenant: isPerTenant }) {
-  const { option, flag, field } = LIMITS[kind],
-    isCommon = isPerTenant && !tenant;
+function raiseLimit(queue, { kind, text, tenant }) {
+  const { option, flag, field } = LIMITS[kind];
   ask({
-    title: `Limit of ${tenant ? `tenant ${tenant} in ` : isCommon ? "each tenant in " : ""}${queue.name}`,
+    title: `Limit of ${tenant ? `tenant ${tenant} in ` : ""}${queue.name}`,
     text,
     fields: [{ name: "limit", required: true, ...field }],
     action: "Change",
-    shown: ({ limit }) => commandFor("update", queue, tenant, [`--${isCommon ? "tenant-" : ""}${flag}`, limit || "N"]),
+    shown: ({ limit }) => commandFor("update", queue, tenant, [`--${flag}`, limit || "N"]),
     async run({ limit }) {
-      const options = { [isCommon ? `group_${option}` : option]: limit.trim() };
-      return `The limit was changed.${await change(queue, tenant, options)}`;
+      // A 0 would only remove this limit, and a stricter one may then apply.
+      if (Number.parseFloat(limit) === 0) throw new Error("The limit must be above 0. To lift it, enter a high value.");
+      return `The limit was changed.${await change(queue, tenant, { [option]: limit.trim() })}`;
     },
   });
 }
 
 function drawRemedy(queue, wait) {
+  if (wait.policy) return h("span.advice", `Change the ${wait.policy}.`);
   if (wait.kind in ADVICE) return h("span.advice", ADVICE[wait.kind]);
   if (!mayTry("CreateQueue", queue)) return null;
   if (wait.kind in LIMITS) return button("Raise the limit", () => raiseLimit(queue, wait));
-  return (wait.tenant || !wait.is_per_tenant) && button("Resume", () => resume(queue, wait));
+  return wait.kind === "paused" && button("Resume", () => resume(queue, wait));
 }
 
-/** Return the items of a `ul.waits` for a queue {name, vhost}. */
-export const drawWaits = (queue, waits) => waits.map((wait) => h("li", h("span", wait.text), drawRemedy(queue, wait)));
+/** Return the items of a `ul.waits` for a queue {name, vhost, waits, omitted_tenants}. The member gives the reasons. */
+export function drawWaits({ waits, omitted_tenants: omitted, ...queue }) {
+  const more = `Pauses or limits hold back ${count(omitted)} more ${omitted === 1 ? "tenant" : "tenants"}.`,
+    drawWait = (wait) => h("li", { "data-key": `${wait.kind} ${wait.tenant}` }, h("span", wait.text), drawRemedy(queue, wait));
+  return [waits.map(drawWait), omitted > 0 && h("li", h("span", more), h("span.advice", "Search the queue for one."))];
+}

@@ -182,6 +182,7 @@ function drawPage(main, name, { jobQueue = "", hasJobs = Boolean(jobQueue) }) {
 
   function showMatches(search) {
     waiting.search(search);
+    dispatchEvent(new Event("changed")); // The reasons for a wait follow the chosen tenant.
     waiting.section.scrollIntoView({ block: "nearest" });
   }
 

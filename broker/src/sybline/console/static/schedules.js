@@ -137,11 +137,11 @@ export function troubledSchedules() {
   function drawTrouble(each) {
     const name = h("b", each.name, h("small.in", vhostOf(each))),
       kind = h("span.warn", each.status || "overdue"),
-      place = h("span", `${troubleOf(each)}, in the queue ${each.queue}.`);
+      place = h("span", `${troubleOf(each) || "Paused"}, in the queue ${each.queue}.`);
     return h("li", { "data-key": keyOf(each) }, h("a", { href: link("schedules") }, name, kind, place));
   }
   function draw({ schedules }) {
-    const troubled = schedules.filter(troubleOf);
+    const troubled = schedules.filter((each) => each.paused || troubleOf(each));
     section.hidden = !troubled.length;
     setText(title, `${count(troubled.length)} ${troubled.length === 1 ? "schedule needs" : "schedules need"} attention`);
     update(list, troubled.slice(0, OVERVIEW_MAX).map(drawTrouble));

@@ -81,7 +81,8 @@ class _PatientNode(Extension):
             self._locked_since_s, consumer = min(self._locked_since_s, monotonic()), self.worker_consumer
             if not self._has_warned and monotonic() - self._locked_since_s > _WARN_AFTER_S:
                 self._has_warned = True
-                log.warning("This worker gets no remote control until a lost connection has freed its queue: %s", error)
+                why = error.__cause__ or error  # Kombu's own text blames another node.
+                log.warning("This worker gets no remote control until a lost connection has freed its queue: %s", why)
             consumer.timer.call_after(_RETRY_S, self._retry, (consumer.restart_count,))
             return Consumer(channel or self.channel, [])
         self._locked_since_s, self._has_warned = math.inf, False

@@ -3,7 +3,7 @@
 A group that is paused or has no token is in no line of `turns.py`, so it costs nothing while it waits (ADR-0050).
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +20,7 @@ from sybline.state_machine.versions import Stored
 _ROWS_PER_PAGE: Final = 256
 _REVISITED_PER_NEW_BUCKET: Final = 2  # More than one, so that full buckets are deleted faster than new ones come.
 _STALE_ENTRIES: Final = 64
+_FULL: Final = Throttle()
 
 
 class GroupException(Stored, frozen=True):
@@ -211,6 +212,11 @@ class GroupLimits:
         """The number of paused groups, and when the longest of their pauses began."""
         return len(self._paused_at_ms), next(iter(self._paused_at_ms.values()), None)
 
+    @property
+    def paused(self) -> Collection[int]:
+        """The paused groups, as a live view."""
+        return self._paused_at_ms.keys()
+
     def slots_of(self, number: int) -> int:
         """Return how many messages of a group may be unacked."""
         _, _, slots = self._own.get(number, self._default)
@@ -243,9 +249,12 @@ class GroupLimits:
         _, rate, slots = self._own.get(number, self._default)
         if rate is None:
             return slots - group.slots
+        return min(slots - group.slots, self.throttle_of(number, rate, now_ms).tokens(rate, now_ms))
+
+    def throttle_of(self, number: int, rate: Rate, now_ms: int) -> Throttle:
+        """Return the token bucket of a group with this rate."""
         bucket = self._buckets.get(number)
-        tokens = rate.burst if bucket is None else bucket.with_rate(rate, now_ms).throttle.tokens(rate, now_ms)
-        return min(slots - group.slots, tokens)
+        return _FULL if bucket is None else bucket.with_rate(rate, now_ms).throttle
 
     # --- buckets ---
     @property

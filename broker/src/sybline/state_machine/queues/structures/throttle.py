@@ -12,6 +12,12 @@ from sybline.state_machine.versions import Stored
 
 _BATCH_MS_MAX: Final = 20
 _BATCHES_PER_BURST: Final = 4
+_LEASE_MS: Final = 100  # A consumer with room takes a new token within this time.
+
+
+def count_free_slots(options: QueueFeatures, unacked: int) -> int:
+    """Return how many more deliveries `max_unacked` allows."""
+    return max(0, options.max_unacked - unacked) if options.max_unacked else limits.QUEUE_NUMBER_MAX
 
 
 class Throttle(Stored, frozen=True):
@@ -32,9 +38,12 @@ class Throttle(Stored, frozen=True):
         """Return how many more messages may be delivered now."""
         if options.paused:
             return 0
-        free = max(0, options.max_unacked - unacked) if options.max_unacked else limits.QUEUE_NUMBER_MAX
-        rate = options.rate
+        free, rate = count_free_slots(options, unacked), options.rate
         return free if rate is None else min(free, self.tokens(rate, now_ms))
+
+    def is_exhausted(self, rate: Rate, now_ms: int) -> bool:
+        """Return whether the bucket is empty, or has been until a moment ago."""
+        return now_ms < self.next_token_ms(rate) + _LEASE_MS and self.next_token_ms(rate) > 0
 
     def next_batch_ms(self, rate: Rate) -> int:
         """Return when the rate limit next allows deliveries. Tokens are batched to avoid one log entry per token."""
