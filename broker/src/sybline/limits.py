@@ -63,6 +63,10 @@ MARKED_ROWS_MAX: Final = 1_000  # The most rows of a frame that has delays, TTLs
 
 # --- Delivery features ---
 DELAY_MS_MAX: Final = 731 * 24 * 3_600 * 1000  # The longest delay of a publish: two years, with a leap day (F-1).
+RESULT_TTL_MS_DEFAULT: Final = 24 * 3_600 * 1000
+RESULT_TTL_MS_MAX: Final = DELAY_MS_MAX
+RESULTS_PER_CALL_MAX: Final = 1_000
+RESULT_KEY_BYTES_MAX: Final = 1_024
 FORMER_DELAY_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The same before state version 8.
 BACKOFF_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest delay of a retry (F-5).
 TTL_MS_MAX: Final = 10 * 365 * 24 * 3_600 * 1000  # The longest TTL of a message or a queue.

@@ -13,6 +13,7 @@ from functools import cached_property, partial
 from typing import Any, Final, Protocol
 
 from sybline.amqp import dead_members
+from sybline.amqp.calls import start_call
 from sybline.amqp.consumer import Verdict
 from sybline.amqp.consuming import ChannelConsumers
 from sybline.amqp.content import ContentReader, PendingPublish
@@ -27,7 +28,14 @@ from sybline.amqp.sender import Sender
 from sybline.amqp.tags import Unsettled
 from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import EARLY_RETURNS_PROPERTY, ERROR_QUEUE, ORPHANS_QUEUE, RESUME_QUEUE, SLOTS_QUEUE
+from sybline.amqp_codec.extensions import (
+    CALLS_EXCHANGE,
+    EARLY_RETURNS_PROPERTY,
+    ERROR_QUEUE,
+    ORPHANS_QUEUE,
+    RESUME_QUEUE,
+    SLOTS_QUEUE,
+)
 from sybline.amqp_codec.frames import FRAME_END, METHOD_FRAME
 from sybline.amqp_codec.method_codec import ID_BYTES, IDS, decode_method
 from sybline.jobs.endings import Ending
@@ -113,7 +121,7 @@ class AmqpChannel:
         try:
             if content.expected:
                 if (body := content.add_frame(kind, payload)) is not None:
-                    self._publish(body)
+                    (self._call if content.is_call else self._publish)(body)
             elif kind != METHOD_FRAME:
                 ids = NO_METHOD
                 raise AmqpError(ReplyCode.UNEXPECTED_FRAME, f"expected a method frame, got a frame of type {kind}")
@@ -241,6 +249,14 @@ class AmqpChannel:
         connection.on_read_end()
 
     # --- publishing ---
+    def _call(self, body: bytes) -> None:
+        content, intake = self._content, self._connection.intake
+        content.reset()
+        if self._has_confirms or self._transaction is not None:
+            raise precondition_failed(f"a channel with confirms or transactions cannot use {CALLS_EXCHANGE}")
+        name = content.target.method.routing_key
+        start_call(self._client, intake, lambda: self.is_open, self.number, name, content.discarded_bytes or body)
+
     def _publish(self, body: bytes) -> None:
         self._published += self._has_confirms
         message = self._content.take_message(self, self._published, body)

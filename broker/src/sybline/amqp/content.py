@@ -7,6 +7,7 @@ from msgspec import Struct
 from sybline import limits
 from sybline.amqp.context import Client
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES, InputBackpressure
+from sybline.amqp_codec.extensions import CALLS_EXCHANGE
 from sybline.amqp_codec.fields import FieldTable, MalformedData, decode_table, split_table
 from sybline.amqp_codec.frames import BASIC_CLASS, BODY_FRAME, CONTENT_HEAD, HEADER_FRAME
 from sybline.amqp_codec.method_codec import decode_method
@@ -80,6 +81,8 @@ class ContentReader:
         self._message_bytes_max = client.context.api_context.body_bytes_max
         self.expected = 0  # The type of the next frame, or 0 between messages.
         self.reply_queue = ""  # The queue of the channel's direct reply-to consumer.
+        self.is_call = False  # The message is a call of the API; see `calls.py`.
+        self.discarded_bytes = 0  # The size of a call that is too large. Its sender gets an error as the response.
         self._last_method = b""
         self._last_properties: bytes | None = None
         self._headers, self._delivery_options = b"", NO_DELIVERY_OPTIONS
@@ -89,7 +92,7 @@ class ContentReader:
         self._body = bytearray()
 
     def begin_message(self, payload: bytes) -> bool:
-        """Parse a basic.publish frame, and return whether it differs from the channel's previous one."""
+        """Parse a basic.publish frame, and return whether it has a new destination to check."""
         is_new = payload != self._last_method
         if is_new:
             method = decode_method(payload)
@@ -98,9 +101,9 @@ class ContentReader:
                 raise AmqpError(ReplyCode.NOT_IMPLEMENTED, "immediate=true")
             check_utf8(method.exchange, method.routing_key)
             self.target = PublishDestination(method, (method.routing_key, to_stored_exchange_name(method.exchange)))
-            self._last_method = payload
+            self._last_method, self.is_call = payload, method.exchange == CALLS_EXCHANGE
         self.expected = HEADER_FRAME
-        return is_new
+        return is_new and not self.is_call
 
     def add_frame(self, kind: int, payload: bytes) -> bytes | None:
         """Read the next frame of the message, and return the body if it is complete."""
@@ -118,6 +121,9 @@ class ContentReader:
             raise AmqpError(
                 ReplyCode.FRAME_ERROR, f"the body frames exceed the body size in the content header, {self._size} bytes"
             )
+        if self.is_call and self.discarded_bytes:
+            self._size -= len(payload)
+            return None
         self._body += payload
         self._count_incomplete_bytes(len(payload))
         if len(self._body) < self._size:
@@ -160,8 +166,10 @@ class ContentReader:
         properties = payload[CONTENT_HEAD.size :]
         if properties != self._last_properties:
             self._read_properties(properties)
-        self._intake.producer = self._numbering[0]
-        if self._size + len(self._headers) > self._message_bytes_max:
+        self._intake.producer, self._intake.is_call = self._numbering[0], self.is_call
+        if self.is_call:
+            self.discarded_bytes = self._size * (self._size > self._client.context.api_context.request_bytes_max)
+        elif self._size + len(self._headers) > self._message_bytes_max:
             raise precondition_failed(
                 f"message size {self._size + len(self._headers)} is larger than configured max size "
                 f"{self._message_bytes_max}; send less, or raise limits.body_bytes_max"

@@ -40,7 +40,7 @@ class AmqpContext:
         self.api_context, self.gate = services.api_context, services.gate
         self.bodies, self.directory, self.activity = services.bodies, services.directory, services.activity
         self.machine = services.api_context.machine
-        self.streams = services.streams
+        self.services, self.streams = services, services.streams
         self.version = version
         self.lane = ConnectionWorkQueue()
         self.channels = VhostResourceCounts("channels", self.machine)
@@ -59,8 +59,8 @@ class AmqpContext:
 class _PeerContext:
     """The minimal `Context` implementation that a `Call` needs for an AMQP client."""
 
-    def __init__(self, address: str) -> None:
-        self._address = address
+    def __init__(self, address: str, on_done: list[Callable[[Any], None]]) -> None:
+        self._address, self.add_done_callback = address, on_done.append
 
     def invocation_metadata(self) -> tuple[()]:
         return ()
@@ -103,6 +103,7 @@ class Client(Actor):
         self.worker_token = b""  # That of its session, if it is a worker that resumes (T-16).
         self.has_returned = False  # It has connected to a stopping member, because it reaches no other.
         self.resume_grace_s = 0.0  # How long its leases then outlast a reset.
+        self.open_calls = 0  # See `calls.py`.
         self.requests = RecentRequests(context.api_context.clock)
 
     def supports(self, capability: str) -> bool:
@@ -128,10 +129,11 @@ class Client(Actor):
             self.fail(AmqpError(ReplyCode.INTERNAL_ERROR, "internal error of this member"))
 
     # --- the cluster ---
-    def new_call(self) -> Call:
-        """Return a `Call` with the default deadline, as the protocol-independent services expect."""
+    def new_call(self, on_done: list[Callable[[Any], None]] | None = None) -> Call:
+        """Return a `Call` with the default deadline. `on_done` collects what to call once its response is sent."""
         clock = self.context.api_context.clock
-        call = Call(cast("Context", _PeerContext(self.wire.address)), clock, clock.monotonic_s())
+        peer = _PeerContext(self.wire.address, [] if on_done is None else on_done)
+        call = Call(cast("Context", peer), clock, clock.monotonic_s())
         call.caller, call.login = self.login, self.machine().login_of(self.login.consumer)
         return call
 

@@ -7,6 +7,7 @@ from sybline import limits
 from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import (
+    CALLS_CAPABILITY,
     JOB_HISTORY_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
     JOBS_CAPABILITY,
@@ -42,6 +43,7 @@ _CAPABILITIES: Final = (
     "authentication_failure_close",
     "per_consumer_qos",
     "direct_reply_to",
+    CALLS_CAPABILITY,
     ORPHANS_CAPABILITY,
     PING_CAPABILITY,
     SLOTS_CAPABILITY,

@@ -2,7 +2,7 @@
 
 Small amounts are always allowed. Beyond that, reading pauses until the connection gets a reservation of the member's
 receive memory. The reservation is released after each commit, so that busy publishers take turns. No large message is
-started during a resource alarm, except for a job's follow-up.
+started during a resource alarm, except for a job's follow-up or result.
 """
 
 import asyncio
@@ -35,6 +35,7 @@ class InputBackpressure:
         self.waiting_bytes = 0  # Frames and messages that will be handled without further input.
         self.incomplete_bytes = 0  # Bodies and transactions that need further input.
         self.producer = b""  # That of the latest message, if it is numbered.
+        self.is_call = False  # The latest message is a call of the API, which no alarm blocks.
         self._is_blocked = False  # The cluster accepts no publishes.
         self._share: Reservation | None = None
         self._share_since_s = self._progress_s = 0.0
@@ -92,12 +93,12 @@ class InputBackpressure:
     def _hold_reservation(self, share: Reservation | None) -> None:
         self._share, self._has_progressed = share, False
         self._share_since_s = self._progress_s = self._now_s()
-        if self.incomplete_bytes and self._publisher.find_block_reason(self.producer) is not None:
+        if self.incomplete_bytes and not self.is_call and self._publisher.find_block_reason(self.producer) is not None:
             self.release()
 
     async def _reserve(self) -> None:
         while self._share is None:  # This ends with the connection. Those who hold the shares have a deadline.
-            if self.incomplete_bytes:
+            if self.incomplete_bytes and not self.is_call:
                 await self.wait_while_blocked(self.producer)
             with suppress(Overloaded):
                 within_s = limits.AMQP_UPLOAD_S_MAX

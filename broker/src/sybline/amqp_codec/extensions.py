@@ -41,6 +41,11 @@ RESUME_QUEUE: Final = "amq.sybline.resume"
 # The member knows the argument `acked` of that name: the receipts of jobs that have succeeded without a lease.
 LATE_ACKS_CAPABILITY: Final = "sybline.late-acks"
 RECEIPT_HEADER: Final = "x-sybline-receipt"  # Of a resumable delivery: `MESSAGE:DELIVERIES`, where MESSAGE is opaque.
+CALLS_CAPABILITY: Final = "sybline.calls"  # The member knows the next name.
+# A publish to it is a protobuf request of the API. Its routing key is the method, a colon and any text. A basic.return
+# with that routing key has the response, or a `CallFailure`.
+CALLS_EXCHANGE: Final = "amq.sybline.calls"
+CALL_SUCCEEDED_CODE, CALL_FAILED_CODE = 200, 500
 
 
 def error_arguments(delivery_tag: int, error: str, *flags: str) -> dict[str, object]:

@@ -37,6 +37,7 @@ from sybline.state_machine.commands import (
     MarkHeld,
     Nack,
     Reject,
+    StoreResults,
 )
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.header_values import UNIQUE_KEY_NAME
@@ -151,6 +152,13 @@ class Multiplexer:
             on_outcome = self.jobs.watch_publish(command, on_outcome)
         self._publishes.add(command, on_outcome, deadline_s, (weight + steps // _STEPS_PER_WEIGHT) // 2, size)
         self.request_flush()
+
+    def store_results(self, command: StoreResults, on_outcome: OnOutcome, deadline_s: float) -> None:
+        """Replicate results in the next batch of publishes."""
+        if not self._submit_unbatched_if_upgrade_needed(self._machine().version, command, on_outcome, deadline_s):
+            size = len(command.bodies) + _PUBLISH_OVERHEAD_BYTES * len(command.runs)
+            self._publishes.add(command, on_outcome, deadline_s, 2 * len(command.runs), size)
+            self.request_flush()
 
     def _add_routing_headers(
         self, command: EnqueueFrame, runs: Sequence[tuple[_Destination, int]]

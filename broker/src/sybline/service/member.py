@@ -11,6 +11,7 @@ from sybline.service.job_figures import JobFigures
 from sybline.service.missing_frames import MissingFrames
 from sybline.service.permissions import PermissionOperations
 from sybline.service.positions import HistoryMarks
+from sybline.service.results import ResultOperations
 from sybline.service.scans import Scanner
 from sybline.service.streams import StreamOperations
 from sybline.service.waiters import LongLivedCalls
@@ -37,6 +38,7 @@ class MemberServices:
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
         self.job_figures = JobFigures(api_context, self.gate.multiplexer.jobs, self.activity)
         self.long_calls = LongLivedCalls(api_context.machine, api_context.room)
+        self.results = ResultOperations(api_context, self.gate, self.bodies, self.long_calls)
 
 
 def _build_body_reader(api_context: ApiContext, cache_bytes: int, map_bytes: int) -> BodyReader:

@@ -27,6 +27,7 @@ def check_invariants(state: State) -> None:
     state.sessions.check_invariants()
     state.outside.check_invariants()
     state.idempotency.check_invariants()
+    state.results.check_invariants()
     state.producers.check_invariants()
     state.retries.check_invariants()
     state.requests.check_invariants()

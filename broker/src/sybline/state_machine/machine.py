@@ -40,6 +40,7 @@ from sybline.state_machine.reads.statistics import StatisticsReads
 from sybline.state_machine.reads.subscriptions import SubscriptionReads
 from sybline.state_machine.reads.waits import WaitReads
 from sybline.state_machine.replies import AnyReply, PartEnqueued, PartlyEnqueued, Reason, Rejected, Reply
+from sybline.state_machine.results import rules as results
 from sybline.state_machine.settings import cluster
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import job_history
@@ -83,6 +84,8 @@ _TRAFFIC = frozenset(
         commands.LeaseMessages,
         commands.RecordJobRuns,
         commands.MergeJobRuns,
+        commands.StoreResults,
+        commands.ForgetResults,
     )
 )
 
@@ -197,6 +200,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Replay: streams.decide_replay,
     commands.RecordJobRuns: job_history.decide_record_job_runs,
     commands.MergeJobRuns: job_history.decide_merge_job_runs,
+    commands.StoreResults: results.decide_store_results,
+    commands.ForgetResults: results.decide_forget_results,
     commands.SetLowDiskCaps: streams.decide_set_low_disk_caps,
     commands.TrimStream: streams.decide_trim_stream,
     commands.EndGracePeriods: streams.decide_end_grace_periods,
@@ -253,6 +258,7 @@ class StateMachine(
     WaitReads,
     StreamReads,
     ScanReads,
+    results.ResultReads,
     suspension.ExpiryReads,
 ):
     """The broker's replicated state machine. Its state depends only on the committed log entries."""
@@ -322,6 +328,9 @@ class StateMachine(
 
     def find_messages_in_log_range(self, number: int, bodies: Range) -> MessagesInLog:
         """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""
+        if number == lost_messages.RESULTS_NUMBER:
+            positions = [row.position for row in self._state.results.values_between(*bodies)]
+            return MessagesInLog([(each, each + 1) for each in positions], [])
         if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
             return MessagesInLog([], [])
         offsets = [] if queue.history is None else lost_messages.stream_offsets_in_log_range(queue.history, bodies)

@@ -7,7 +7,7 @@ changing the state.
 from enum import StrEnum
 from typing import TypeAlias
 
-from sybline.state_machine.versions import NUMBERED_PUBLISHES, Stored
+from sybline.state_machine.versions import NUMBERED_PUBLISHES, RESULTS, Stored
 
 
 class Reason(StrEnum):
@@ -195,7 +195,7 @@ class AckResult(Reply, frozen=True, tag=4):
 
 
 class Moved(Reply, frozen=True, tag=5):
-    """The reply to Purge or Redrive: the number of messages removed or moved."""
+    """The reply to Purge or Redrive: the number of messages removed or moved. RunSchedule gets the due time."""
 
     count: int
 
@@ -204,6 +204,13 @@ class SessionOpened(Reply, frozen=True, tag=6):
     consumer: bytes
     expires_ms: int  # log time
     resumed: bool
+
+
+class ResultsStored(Reply, frozen=True, tag=20):
+    """The reply to StoreResults."""
+
+    outcomes: tuple[tuple[bool, int], ...]  # For each result: whether it was stored, and the value of its counter.
+    since = RESULTS
 
 
 class Replies(Reply, frozen=True, tag=8):
@@ -224,5 +231,6 @@ AnyReply: TypeAlias = (
     | AckResult
     | Moved
     | SessionOpened
+    | ResultsStored
     | Replies
 )

@@ -31,6 +31,7 @@ from sybline.state_machine.queues.structures.error_texts import ErrorMemory
 from sybline.state_machine.queues.structures.messages import SECOND_MAX, SharedByteCounter
 from sybline.state_machine.queues.structures.subscribers import PROCESS_BYTES
 from sybline.state_machine.queues.timers import QueueTimers
+from sybline.state_machine.results.table import ResultTable
 from sybline.state_machine.settings.common_settings import CommonSettings
 from sybline.state_machine.table_shares import SPARE_BYTES_SETTING, QueueRowTotals, TableShare
 from sybline.state_machine.timing.calendar import LogTimeConverter
@@ -40,6 +41,7 @@ from sybline.state_machine.vhosts.vhost import Vhost
 
 _STALE_DUES: Final = 1024
 _PERMITTED_MAX: Final = 1024
+_CHANGED_RESULTS_MAX: Final = 4096
 
 
 class LeaseDeadlines:
@@ -91,6 +93,7 @@ class State:
         "buckets_swept_ms",
         "busy_vhosts",
         "calendar",
+        "changed_results",
         "connection_queues",
         "corrections",
         "defers_policies",
@@ -124,6 +127,7 @@ class State:
         "queue_rows",
         "queues",
         "requests",
+        "results",
         "retired_queues",
         "retries",
         "route_caches",
@@ -168,6 +172,7 @@ class State:
         self.producers = Producers()
         self.retries = RecentOutcomes()
         self.requests = ReplyCache()
+        self.results = ResultTable()
         self.deleted_messages = 0  # messages that were deleted together with their queues
         self.internal_errors = 0  # commands that failed while deciding (C-9)
         self.corrections = Corrections()
@@ -178,6 +183,7 @@ class State:
         self.stream_appends = 0
         self.grown_streams: deque[int] = deque(maxlen=limits.STREAM_APPENDS_KEPT)
         self.watchers: list[dict[QueueKey, None]] = []  # Likewise local; see `StateMachine.watch_queues`.
+        self.changed_results: list[bytes] | None = None  # Likewise local; see `note_result_change`.
         self.table_rejections = Counter[TableShare]()  # Likewise local, for the metrics.
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
@@ -235,6 +241,13 @@ class State:
         if len(self.permitted) >= _PERMITTED_MAX:
             self.permitted.clear()
         self.permitted[key] = value
+
+    def note_result_change(self, hashed: bytes) -> None:
+        """Have this member wake the calls that wait for a result. After too many changes, it wakes all."""
+        if self.changed_results is not None:
+            self.changed_results.append(hashed)
+            if len(self.changed_results) > _CHANGED_RESULTS_MAX:
+                self.changed_results = None
 
     def add_vhost(self, number: int, name: str, *, is_deleted: bool = False) -> Vhost:
         """Create a virtual host whose number and name are free."""

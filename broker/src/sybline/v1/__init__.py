@@ -15,6 +15,8 @@ __all__ = [
     "mq_pb2_grpc",
     "queues_pb2",
     "queues_pb2_grpc",
+    "results_pb2",
+    "results_pb2_grpc",
     "streams_pb2",
     "streams_pb2_grpc",
     "vhosts_pb2",

@@ -1,4 +1,5 @@
 from sybline.v1 import accounts_pb2 as _accounts_pb2
+from sybline.v1 import results_pb2 as _results_pb2
 from sybline.v1 import streams_pb2 as _streams_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper

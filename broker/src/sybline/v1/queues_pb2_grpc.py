@@ -3,6 +3,7 @@
 import grpc
 
 from sybline.v1 import queues_pb2 as sybline_dot_v1_dot_queues__pb2
+from sybline.v1 import results_pb2 as sybline_dot_v1_dot_results__pb2
 
 
 class QueuesStub:
@@ -114,6 +115,18 @@ class QueuesStub:
                 '/sybline.v1.Queues/ClaimOrphan',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanResponse.FromString)
+        self.StoreResults = channel.unary_unary(
+                '/sybline.v1.Queues/StoreResults',
+                request_serializer=sybline_dot_v1_dot_results__pb2.StoreResultsRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_results__pb2.StoreResultsResponse.FromString)
+        self.GetResults = channel.unary_unary(
+                '/sybline.v1.Queues/GetResults',
+                request_serializer=sybline_dot_v1_dot_results__pb2.GetResultsRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_results__pb2.GetResultsResponse.FromString)
+        self.ForgetResults = channel.unary_unary(
+                '/sybline.v1.Queues/ForgetResults',
+                request_serializer=sybline_dot_v1_dot_results__pb2.ForgetResultsRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_results__pb2.ForgetResultsResponse.FromString)
         self.ListGroups = channel.unary_unary(
                 '/sybline.v1.Queues/ListGroups',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.ListGroupsRequest.SerializeToString,
@@ -367,6 +380,27 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def StoreResults(self, request, context):
+        """Store the results of jobs, also during an alarm. Needs the permission to send to each queue, or to consume it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetResults(self, request, context):
+        """Read results by their keys, or wait for them. It finds those of the queues that the caller may send to or consume.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForgetResults(self, request, context):
+        """Delete results, in the queues that the caller may send to or consume.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListGroups(self, request, context):
         """List the largest groups of a queue, which needs no scan. Needs PeekQueue on the queue.
         """
@@ -597,6 +631,21 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.ClaimOrphan,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.ClaimOrphanResponse.SerializeToString,
+            ),
+            'StoreResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.StoreResults,
+                    request_deserializer=sybline_dot_v1_dot_results__pb2.StoreResultsRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_results__pb2.StoreResultsResponse.SerializeToString,
+            ),
+            'GetResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetResults,
+                    request_deserializer=sybline_dot_v1_dot_results__pb2.GetResultsRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_results__pb2.GetResultsResponse.SerializeToString,
+            ),
+            'ForgetResults': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForgetResults,
+                    request_deserializer=sybline_dot_v1_dot_results__pb2.ForgetResultsRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_results__pb2.ForgetResultsResponse.SerializeToString,
             ),
             'ListGroups': grpc.unary_unary_rpc_method_handler(
                     servicer.ListGroups,
@@ -1319,6 +1368,84 @@ class Queues:
             '/sybline.v1.Queues/ClaimOrphan',
             sybline_dot_v1_dot_queues__pb2.ClaimOrphanRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.ClaimOrphanResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def StoreResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/StoreResults',
+            sybline_dot_v1_dot_results__pb2.StoreResultsRequest.SerializeToString,
+            sybline_dot_v1_dot_results__pb2.StoreResultsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def GetResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/GetResults',
+            sybline_dot_v1_dot_results__pb2.GetResultsRequest.SerializeToString,
+            sybline_dot_v1_dot_results__pb2.GetResultsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def ForgetResults(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/ForgetResults',
+            sybline_dot_v1_dot_results__pb2.ForgetResultsRequest.SerializeToString,
+            sybline_dot_v1_dot_results__pb2.ForgetResultsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -13,6 +13,7 @@ from sybline.service.gate import Gate
 from sybline.state_machine.commands import DiscardLost
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
+from sybline.state_machine.queues.lost_messages import RESULTS_NUMBER
 from sybline.state_machine.replies import Moved
 from sybline.state_machine.vhosts.names import DEFAULT_VHOST
 from sybline.util.ranges import Range, join_ranges
@@ -66,7 +67,8 @@ class LostMessageMethods:
         """Yield the lost messages of each affected queue, and the command that discards them."""
         now_s = asyncio.get_running_loop().time
         pause_s = now_s() + _TURN_S
-        for number, (vhost, name) in self._machine().queue_names().items():
+        places = self._machine().queue_names() | {RESULTS_NUMBER: (DEFAULT_VHOST, "(results of jobs)")}
+        for number, (vhost, name) in places.items():
             pages = (self._machine().index_segment(each) for each in lost.pages if each.stream == number)
             segments = [(each.summary.offset, each.summary.messages) for each in pages if each and each.summary.runs]
             found, bodies, retained = [(offset, offset + size) for offset, size in segments], [], 0

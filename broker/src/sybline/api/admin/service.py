@@ -72,6 +72,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             ScanMethods(services, messages, streams),
             UniqueKeyMethods(services),
             OrphanMethods(services),
+            services.results,
             streams,
             owned,
         ),

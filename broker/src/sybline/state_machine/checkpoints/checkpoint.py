@@ -75,6 +75,7 @@ class Root(Stored, frozen=True):
     hashed_keys: bytes = b""
     gaps: LogGaps = NO_GAPS
     buckets_swept_ms: int = 0
+    results: bytes = b""
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -95,6 +96,7 @@ class Root(Stored, frozen=True):
         "gaps": versions.LOG_GAPS,
         "hashed_keys": versions.HASHED_IDEMPOTENCY_KEYS,
         "buckets_swept_ms": versions.TABLE_SHARES,
+        "results": versions.RESULTS,
     }
 
 
@@ -141,6 +143,7 @@ def begin_checkpoint(state: State, capture: Capture) -> Capture:
         hashed_keys=state.idempotency.hashed.add_to_checkpoint(capture),
         gaps=state.gaps,
         buckets_swept_ms=state.buckets_swept_ms,
+        results=state.results.add_to_checkpoint(capture),
     )
     capture.set_root(_encoder.encode(versions.without_trailing_defaults(root)))
     return capture
@@ -210,6 +213,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.producers.load(root.producers, reader)
     state.retries.load(root.retries, reader)
     state.requests.load(root.requests, reader)
+    state.results.load(root.results, reader)
     state.accounts = Accounts.load_pages(root.accounts, reader)
     state.sessions = sessions.Sessions.load_pages(root.sessions, reader)
     identity_login.rebuild_token_users(state)
@@ -315,6 +319,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
         *state.corrections.rows(),
         *([state.gaps] if state.gaps.entries else ()),
         *([expand(state.idempotency.hashed)] if state.idempotency.hashed else ()),
+        *([expand(state.results), state.results.rescan] if state.results else ()),
     )
 
 

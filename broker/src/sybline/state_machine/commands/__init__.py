@@ -17,6 +17,7 @@ from sybline.state_machine.commands.exchanges import *
 from sybline.state_machine.commands.job_history import *
 from sybline.state_machine.commands.messages import *
 from sybline.state_machine.commands.queues import *
+from sybline.state_machine.commands.results import *
 from sybline.state_machine.commands.sessions import *
 from sybline.state_machine.commands.streams import *
 from sybline.state_machine.commands.version_check import check_declared_versions
@@ -34,6 +35,8 @@ AnyCommand: TypeAlias = (
     | StreamCommand
     | RecordJobRuns
     | MergeJobRuns
+    | StoreResults
+    | ForgetResults
 )
 
 for _command in get_args(AnyCommand):

@@ -25,6 +25,7 @@ from sybline.state_machine.commands.messages import (
     Unsubscribe,
 )
 from sybline.state_machine.commands.queues import Bind, ConfigureQueue, SetQueueAccess
+from sybline.state_machine.commands.results import StoreResults
 from sybline.state_machine.commands.sessions import CloseSession
 from sybline.state_machine.commands.streams import StoreOffset
 from sybline.state_machine.commands.vhosts import DeletePolicy, PutPolicy
@@ -40,7 +41,7 @@ class EnqueueBatch(Command, frozen=True, tag=9):
     The messages are numbered across all publishes, including the rejected ones.
     """
 
-    commands: tuple[Enqueue | EnqueueFrame | EnqueueNumbered, ...]
+    commands: tuple[Enqueue | EnqueueFrame | EnqueueNumbered | StoreResults, ...]
     since = 3
 
     def min_version_for_values(self) -> int:

@@ -77,7 +77,9 @@ def execute(state: State, meta: Meta, command: AnyCommand, execute_as_usual: Exe
     if (changed := _without_shifted_parts(state, command)) is None:
         return Done(changed=False)
     restore_caller(state, changed)
-    if isinstance(changed, commands.Enqueue) and not isinstance(changed, commands.RecordJobRuns):
+    if isinstance(changed, commands.Enqueue) and not isinstance(
+        changed, commands.RecordJobRuns | commands.StoreResults
+    ):
         return publishes.replay_publish(state, meta, changed, lambda: execute_as_usual(state, meta, changed))
     bindings = _delete_stand_in(state, changed) if isinstance(changed, commands.DeclareQueue) else []
     reply = execute_as_usual(state, meta, changed)

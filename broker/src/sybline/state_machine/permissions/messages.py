@@ -3,19 +3,20 @@
 An exclusive RPC reply queue needs no permission for its name, but only its declarer may consume that way (F-12).
 """
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
 
 from sybline import limits
 from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
-from sybline.conventions.user_grants import REPLACE_MARK
+from sybline.conventions.user_grants import REPLACE_MARK, RPC_QUEUE_NAME
 from sybline.jobs import revocations
 from sybline.state_machine import versions
 from sybline.state_machine.accounts.expressions import matches, permissions_to_publish, required_permissions
 from sybline.state_machine.metadata.header_values import read_cc_keys
-from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action
+from sybline.state_machine.permissions.actions import ANY, KEY_ACTIONS, Action, mailbox_pattern
 from sybline.state_machine.permissions.subject import Subject, Verdict, destination_resource_name, forbidden
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.replies import Reason, Rejected
@@ -26,6 +27,7 @@ _MESSAGE_ACTIONS: Final = (*KEY_ACTIONS, Action.GET_MESSAGES, Action.ACK, Action
 # RabbitMQ wants permissions for server-named queues, but none for direct reply-to.
 _OPEN_TO_EXPRESSIONS: Final = (limits.REPLY_QUEUE_PREFIX, limits.DIRECT_REPLY_TO + ".")
 _REPLY_PREFIXES: Final = (*_OPEN_TO_EXPRESSIONS, limits.SERVER_NAMED_PREFIX)
+_SHARED_NAME: Final = re.compile("|".join(map(re.escape, (*_REPLY_PREFIXES, "celeryev.", "temporary/"))))
 
 
 class PerformAction(Struct, gc=False):
@@ -73,6 +75,40 @@ class Consume(Struct, gc=False):
     def check(self, who: Subject) -> Verdict:
         rejected, queue = PerformAction(self.action, (self.queue,)).check(who), who.vhost.queues.get(self.queue)
         return rejected if rejected or queue is None else who.check_consumers(self.action, queue)
+
+
+class UseJobs(Struct, gc=False):
+    """The permission check for the results of a queue's jobs: the user may run those jobs, or send them.
+
+    The queue need not exist. Names that are open to every worker, such as those of replies, have no jobs.
+    """
+
+    queue: str
+
+    def check(self, who: Subject) -> Verdict:
+        name, queue = self.queue, who.vhost.queues.get(self.queue)
+        if _SHARED_NAME.match(name) or mailbox_pattern(name) or RPC_QUEUE_NAME.fullmatch(name):
+            return forbidden(Action.GET_MESSAGES, name)
+        if (rejected := Consume(name).check(who)) is None:
+            return None
+        route = () if queue is None else (queue,)
+        for exchange, key in _list_routes(who, name):
+            if any(Publish(action, exchange, key, route=route).check(who) is None for action in KEY_ACTIONS):
+                return None
+        return rejected
+
+
+class UseAnyJobs(Struct, gc=False):
+    """The check that `UseJobs` can pass for some queue."""
+
+    def check(self, who: Subject) -> Verdict:
+        return None if who.may(Action.GET_MESSAGES, *KEY_ACTIONS) else forbidden(Action.GET_MESSAGES, "")
+
+
+def _list_routes(who: Subject, queue: str) -> Iterator[tuple[str, str]]:
+    yield BY_QUEUE_NAME, queue
+    for each in who.vhost.exchanges.bindings_to(queue, to_exchange=False):
+        yield each.exchange, each.routing_key
 
 
 class ReplaceJob(Struct, gc=False):

@@ -1,9 +1,9 @@
 """Finds the message bodies that the queues still need. Storage may delete all others.
 
-A body is live while any queue references it. All queues are scanned at one moment, because separate scans could miss a
-message that moves between queues. A dead body never becomes live again, so a stale result is safe. `runs_max` limits
-the number of runs (ranges of consecutive messages) in the result. This bounds the work, apart from a small cost per
-non-empty queue.
+A body is live while any queue references it, or while it is the value of a job's result. All queues are scanned at one
+moment, because separate scans could miss a message that moves between queues. A dead body never becomes live again, so
+a stale result is safe. `runs_max` limits the number of runs (ranges of consecutive messages) in the result. This bounds
+the work, apart from a small cost per non-empty queue.
 """
 
 from array import array
@@ -86,6 +86,8 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
     for queue in queues:
         if queue.history is None or queue.marked is not None:  # A stream has no other list than its schedule.
             _scan_queue(queue, start, found)
+    values = islice(state.results.values_between(start, found.end), found.runs_max + 1)
+    found.add([(each.position, 1, each.size_bytes) for each in values])
     streams = [
         (each.history, list(each.history.overlapping(start, end))) for each in queues if each.history is not None
     ]
@@ -98,7 +100,7 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
 
 
 def needs_body(state: State, start: int, end: int) -> bool:
-    """Return whether any queue or stream still references a body with a log position in [start, end)."""
+    """Return whether any queue, stream or result still references a body with a log position in [start, end)."""
     for queue in state.queues.values():
         if queue.total and queue.last_key >= start:
             segments = [] if queue.history is None else list(queue.history.overlapping(start, end))
@@ -110,7 +112,7 @@ def needs_body(state: State, start: int, end: int) -> bool:
                 _merge_streams([(queue.history, segments)], start, found)
             if found.parts:
                 return True
-    return False
+    return any(state.results.values_between(start, end))
 
 
 def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:

@@ -6,6 +6,7 @@ A queue removes such messages. A stream keeps their offsets, and its readers cou
 from collections.abc import Iterator
 from functools import partial
 from itertools import islice
+from typing import Final
 
 from msgspec import structs
 
@@ -20,10 +21,13 @@ from sybline.state_machine.queues.dead_lettering.wait_lists import ROUTES
 from sybline.state_machine.queues.losses import Loss
 from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.replies import AnyReply, Moved
+from sybline.state_machine.results import rules as results
 from sybline.state_machine.state import State
 from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.streams.segments import IndexPage
 from sybline.util.ranges import Range, join_ranges, subranges_not_in_set
+
+RESULTS_NUMBER: Final = 0  # In place of a queue's number, it stands for the results of all queues.
 
 
 def message_ids_in_log_range(queue: Queue, bodies: Range) -> list[Range]:
@@ -59,6 +63,8 @@ def decide_discard_lost(state: State, _meta: Meta, command: DiscardLost) -> Deci
     """Handle one batch of `sybline lost-messages --discard`."""
     if (rejected := authorise(state, command.caller, Action.MANAGE_CLUSTER, ())) is not None:
         return rejected
+    if command.number == RESULTS_NUMBER and state.results:
+        return partial(results.discard_lost, state, command.bodies)
     if (queue := state.numbers.get(command.number)) is None:
         return Moved(0)
     return partial(_discard, state, queue, command)

@@ -17,6 +17,7 @@ from sybline.state_machine.queues.dead_lettering import unparking
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.leases import lease_expiry, requeuing, subscriptions
 from sybline.state_machine.replies import AnyReply, Done
+from sybline.state_machine.results import rules as results
 from sybline.state_machine.state import State
 from sybline.state_machine.streams import retention
 from sybline.state_machine.vhosts import admin as vhosts
@@ -71,6 +72,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         flow_control.sweep_buckets(state)
         uniqueness.delete_expired_keys(state)
         error_budget.trim(state)
+        results.expire(state)
         return Done()
 
     return change
@@ -91,7 +93,11 @@ def _due_times(state: State) -> Iterator[int]:
     for timers in (state.timers.delays, state.timers.schedules, state.timers.unique_keys, *deleting):
         if (due_ms := timers.next_due_ms()) is not None:
             yield due_ms - state.calendar.timer_offset_ms
-    for due_ms in (subscriptions.next_due_ms(state), flow_control.bucket_sweep_due_ms(state)):
+    for due_ms in (
+        subscriptions.next_due_ms(state),
+        flow_control.bucket_sweep_due_ms(state),
+        results.next_due_ms(state),
+    ):
         if due_ms is not None:
             yield due_ms
     memories = (state.idempotency, state.producers, state.retries, state.requests)

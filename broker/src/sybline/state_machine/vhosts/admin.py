@@ -53,6 +53,7 @@ def decide_delete_vhost(state: State, _meta: Meta, command: DeleteVhost) -> Deci
         del state.named_vhosts[vhost.name]
         state.accounts.remove_vhost_permissions(vhost.number, state.version)
         state.busy_vhosts.add(vhost.number)
+        state.results.rescan = int(bool(state.results))
         return Done()
 
     return change

@@ -1,0 +1,192 @@
+"""Stores, finds, forgets and expires the results of jobs (ADR-0081)."""
+
+from collections.abc import Callable
+from enum import IntEnum
+from functools import cache, partial
+from itertools import islice
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.state_machine.commands import Caller, ForgetResults, ResultWrite, StoreResults
+from sybline.state_machine.meta import Decision, Meta
+from sybline.state_machine.permissions.access import authenticate, decide
+from sybline.state_machine.permissions.messages import UseJobs
+from sybline.state_machine.replies import AnyReply, Moved, ResultsStored
+from sybline.state_machine.results.table import HASH_BYTES, NO_COUNTER, PREFIX_BYTES, Row, hash_owner
+from sybline.state_machine.state import State
+from sybline.util.ranges import Range, join_ranges
+
+_COUNT_MAX: Final = 1 << 62
+
+
+class Rank(IntEnum):
+    """The status of a job. The values are stored."""
+
+    RUNNING = 1
+    FAILED = 2
+    SUCCEEDED = 3
+    CANCELLED = 4  # No client stores this one.
+
+
+class FoundResult(NamedTuple):
+    """What the state knows of a result."""
+
+    queue: str
+    rank: Rank
+    position: int  # Of its value in the log, or 0 if it has none.
+    size_bytes: int
+    origin: int
+    expires_at_ms: int  # Unix time.
+    cancelled_by: str = ""
+
+
+def _kept_until_ms(state: State, row: Row) -> int:
+    counter = None if row.counter == NO_COUNTER else state.results.find_own(row.counter, row.owner)
+    return row.expires_ms if counter is None else max(row.expires_ms, counter.expires_ms)
+
+
+def _is_kept(state: State, row: Row, now_ms: int) -> bool:
+    return row.expires_ms > now_ms or state.is_expiry_suspended or _kept_until_ms(state, row) > now_ms
+
+
+def _may_replace(earlier: Row, origin: int, rank: int, *, keeps_first: bool = False) -> bool:
+    if origin and earlier.number and origin != earlier.number:
+        return origin > earlier.number
+    return rank > earlier.rank or (rank == earlier.rank and not keeps_first)
+
+
+def find_result(state: State, hashed: bytes, may_read: Callable[[str], bool], now_ms: int) -> FoundResult | None:
+    """Return the result of a key at a log time. If several readable queues have one, they compete as stores do."""
+    table, best = state.results, None
+    for row in table.find(hashed):
+        is_visible = _is_kept(state, row, now_ms + state.calendar.timer_offset_ms) and may_read(
+            table.owners[row.owner][1]
+        )
+        if is_visible and (best is None or _may_replace(best, row.number, row.rank)):
+            best = row
+    if best is None:
+        return None
+    queue, expires_at_ms = table.owners[best.owner][1], state.calendar.timer_to_wall(_kept_until_ms(state, best))
+    return FoundResult(queue, Rank(best.rank), best.position, best.size_bytes, best.number, expires_at_ms)
+
+
+def decide_store_results(state: State, meta: Meta, command: StoreResults) -> Decision:
+    """Handle StoreResults."""
+    sizes = [run.size_bytes for run in command.runs if run.count == 1 and run.size_bytes > 0]
+    if not len(command.results) == len(sizes) == len(command.runs) or sum(sizes) != len(command.bodies):
+        raise ValueError("each result must be one message")
+    if not all(map(_is_valid, command.results)):
+        raise ValueError("a result is malformed")
+    # A gap in the log may have had the permission, which the proposer has checked too.
+    is_replayed = state.gaps.replayed_term and _has_vhost(state, command.caller.vhost)
+    for queue in () if is_replayed else dict.fromkeys(each.queue for each in command.results):
+        if (rejected := decide(state, command.caller, UseJobs(queue))) is not None:
+            return rejected
+
+    def change() -> AnyReply:
+        first, vhost = meta.index * limits.BATCH_MESSAGES_MAX + meta.first_number, command.caller.vhost
+        writes = enumerate(zip(command.results, sizes, strict=True), first)
+        return ResultsStored(tuple([_store(state, vhost, write, position, size) for position, (write, size) in writes]))
+
+    return change
+
+
+def _is_valid(write: ResultWrite) -> bool:
+    has_hashes = len(write.hashed) == HASH_BYTES and len(write.counter) in (0, HASH_BYTES)
+    has_numbers = 0 < write.ttl_ms <= limits.RESULT_TTL_MS_MAX and write.origin >= 0
+    return has_hashes and has_numbers and Rank.RUNNING <= write.rank <= Rank.SUCCEEDED
+
+
+def _find_kept(state: State, hashed: bytes, owner: bytes) -> Row | None:
+    """Return a queue's row, or remove it if it has expired."""
+    row = state.results.find_own(hashed, owner)
+    if row is None or _is_kept(state, row, state.timer_ms):
+        return row
+    state.results.remove(row)
+    return None
+
+
+def _store(state: State, vhost: int, write: ResultWrite, position: int, size: int) -> tuple[bool, int]:
+    table, owner, expires_ms = state.results, hash_owner((vhost, write.queue)), state.timer_ms + write.ttl_ms
+    earlier = _find_kept(state, write.hashed, owner)
+    origin = min(write.origin, position)  # One from the future would keep every later job from storing.
+    if is_stored := earlier is None or _may_replace(earlier, origin, write.rank, keeps_first=write.keeps_first):
+        link = write.counter[:PREFIX_BYTES] or NO_COUNTER
+        row = Row(2 * position, write.hashed, owner, expires_ms, origin, link, size, write.rank)
+        table.append(row if origin or earlier is None else row._replace(number=earlier.number), (vhost, write.queue))
+        if earlier is not None:
+            table.remove(earlier)
+        state.note_result_change(write.hashed)
+    if not write.counter:
+        return is_stored, 0
+    counter = _find_kept(state, write.counter, owner)
+    count = (0 if counter is None else counter.number) + (write.add if earlier is None else 0)
+    count = max(-_COUNT_MAX, min(count, _COUNT_MAX))
+    if counter is None:
+        row = Row(2 * position + 1, write.counter, owner, expires_ms, count, NO_COUNTER, 0, 0)
+        table.append(row, (vhost, write.queue))
+    else:
+        table.update(counter._replace(number=count, expires_ms=max(counter.expires_ms, expires_ms)))
+    return is_stored, count
+
+
+def decide_forget_results(state: State, _meta: Meta, command: ForgetResults) -> Decision:
+    """Handle ForgetResults. The reply counts the rows."""
+    if (rejected := authenticate(state, command.caller)) is not None:
+        return rejected
+    table, may_use = state.results, cache(partial(_may_use, state, command.caller))
+    rows = {row for each in command.hashes for row in table.find(each) if may_use(table.owners[row.owner][1])}
+    return partial(_remove, state, sorted(rows))
+
+
+def _may_use(state: State, caller: Caller, queue: str) -> bool:
+    return decide(state, caller, UseJobs(queue)) is None
+
+
+def _remove(state: State, rows: list[Row]) -> AnyReply:
+    for row in rows:
+        state.results.remove(row)
+    return Moved(len(rows))
+
+
+def discard_lost(state: State, bodies: tuple[Range, ...]) -> AnyReply:
+    """Remove a batch of the results whose values no member has."""
+    rows = (row for each in join_ranges(bodies) for row in state.results.values_between(*each))
+    return _remove(state, list(islice(rows, limits.RESULTS_PER_CALL_MAX)))
+
+
+def _has_vhost(state: State, number: int) -> bool:
+    return number in state.vhosts and not state.vhosts[number].is_deleted
+
+
+def next_due_ms(state: State) -> int | None:
+    """Return the log time at which `expire` has work."""
+    if state.is_expiry_suspended or (due_ms := state.results.next_due_ms()) is None:
+        return None
+    return state.now_ms if state.results.rescan else due_ms - state.calendar.timer_offset_ms
+
+
+def expire(state: State) -> None:
+    """Remove a batch of the results that have expired, or whose virtual host has gone."""
+    if state.results and not state.is_expiry_suspended:
+        exists = cache(lambda owner: _has_vhost(state, state.results.owners[owner][0]))
+        state.results.sweep(state.timer_ms, lambda row: _kept_until_ms(state, row) if exists(row.owner) else 0)
+
+
+class ResultReads:
+    """Queries about results, mixed into `StateMachine`."""
+
+    _state: State
+
+    def find_result(self, hashed: bytes, may_read: Callable[[str], bool], now_ms: int) -> FoundResult | None:
+        """Return the result of a key among the queues that `may_read` accepts. `now_ms` is the log time."""
+        return find_result(self._state, hashed, may_read, now_ms)
+
+    def count_results(self) -> tuple[int, int]:
+        """Return the number of results and counters, and the bytes of their values."""
+        return len(self._state.results), self._state.results.value_bytes
+
+    def take_result_changes(self) -> list[bytes] | None:
+        """Return the hashes that were stored since the last call, or None if those are not known."""
+        changed, self._state.changed_results = self._state.changed_results, []
+        return changed
