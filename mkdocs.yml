@@ -61,6 +61,7 @@ nav:
           - flow-control.md
           - unique-jobs.md
           - periodic-jobs.md
+          - results.md
           - celery-batches.md
           - testing.md
       - Deploy:

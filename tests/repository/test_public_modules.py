@@ -15,7 +15,7 @@ PINNED = {
     "DeadLetter Death ExchangeInfo Headers Message "
     "PermissionDeniedError PublishError PublishKeywords QueueInfo RequestTimeoutError "
     "SendingPublisher Skipped TokenExpiredError UnavailableError connect "
-    "HistoryFilter JobChange JobCounts JobFilter JobHistory JobInfo JobRun StoredJob",
+    "HistoryFilter JobChange JobCounts JobFilter JobHistory JobInfo JobResult JobRun StoredJob",
     "sybline.celery": "BatchReport BatchTask UnsupportedBrokerError batch setup",
     "sybline.celery.beat": "Scheduler",
     "sybline.dramatiq": "JobMiddleware SyblineBroker UnsupportedBrokerError",

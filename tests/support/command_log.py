@@ -65,6 +65,7 @@ from sybline.state_machine.commands import (
     EnqueuePart,
     EnqueueRun,
     Expressions,
+    ForgetResults,
     FreeKey,
     FreeLeasedKey,
     FreeUniqueKeys,
@@ -104,6 +105,7 @@ from sybline.state_machine.commands import (
     Reschedule,
     ResetAccess,
     ResetReader,
+    ResultWrite,
     ResumeConsumer,
     ResumeExpiry,
     RouteDeadLetters,
@@ -121,6 +123,7 @@ from sybline.state_machine.commands import (
     SetTopicPermissions,
     SetUserTags,
     StoreOffset,
+    StoreResults,
     Subscribe,
     SuspendExpiry,
     TakeOverQueue,
@@ -486,6 +489,14 @@ class CommandLog:
         fields = {"streams": (number,) * 2, "process": process, "flushed": (number,), "gaps": ((number, gap),)}
         return RecordJobRuns(Caller("", b""), ("",), (EnqueueRun(0, 1, 5),) * 2, memoryview(b"batch" * 2), **fields)
 
+    def _use_results(self, caller: Caller, queue: str) -> AnyCommand:
+        rng = self._rng
+        hashed, counter = bytes([rng.randrange(1, 4)]) * 16, rng.choice((b"", b"c" * 16))
+        if rng.random() < 0.25:
+            return ForgetResults(caller, (hashed,))
+        write = ResultWrite(queue, hashed, rng.randrange(1, 4), rng.choice((500, 60_000)), 0, False, counter, 1)
+        return StoreResults(caller, ("",), (EnqueueRun(0, 1, 6),), memoryview(b"result"), results=(write,))
+
     def _tick_or_merge(self) -> AnyCommand:
         """Now and then, merge a closed segment of a job history, or else name one that is open or gone."""
         machine = self._machine
@@ -505,6 +516,8 @@ class CommandLog:
             features = random_features(rng, TARGETS)
             has_dlq = not features.routes_dead_letters and rng.random() < 0.7
             return DeclareQueue(caller, queue, rng.choice(KEYS), rng.choice((4, 50)), 2, has_dlq, 0, features)
+        if self._machine.version >= StoreResults.since and rng.random() < 0.15:
+            return self._use_results(caller, queue)
         if self._machine.version >= RecordJobRuns.since and rng.random() < 0.2:
             return self._use_job_history(caller, queue)
         if self._machine.version >= SetJobDefaults.since and rng.random() < 0.1:

@@ -290,6 +290,7 @@ def check_live_bodies(machine: StateMachine) -> None:
     }
     for stream in map(machine.stream, machine.stream_numbers()):
         listed |= {run.position + run.shift + at for run in stream.read(0, 1 << 30, 1 << 60) for at in range(run.count)}
+    listed |= {row.position for row in machine._state.results.values_between(0, 1 << 62)}
     live = machine.live_bodies(0, (machine.applied_index + 1) * limits.BATCH_MESSAGES_MAX, 1 << 30)
     kept = {first + number for first, count in zip(live.positions, live.counts, strict=True) for number in range(count)}
     assert kept == listed, f"bodies lost: {listed - kept}; bodies leaked: {kept - listed}"

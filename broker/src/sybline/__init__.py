@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from sybline.client.publishing.frame import Skipped as Skipped
     from sybline.client.publishing.publish_options import PublishKeywords as PublishKeywords
     from sybline.client.queue_info import QueueInfo as QueueInfo
+    from sybline.client.results import JobResult as JobResult
 
     __version__: str
 
@@ -67,6 +68,7 @@ _MODULES = {
         "consuming.message": "Confirmation Message",
         "publishing.publish_options": "PublishKeywords",
         "queue_info": "QueueInfo",
+        "results": "JobResult",
     }.items()
     for name in names.split()
 }

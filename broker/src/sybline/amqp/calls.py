@@ -34,7 +34,7 @@ _NO_PROPERTIES: Final = bytes(2)
 def start_call(
     client: Client, intake: InputBackpressure, is_open: Callable[[], bool], channel: int, name: str, body: bytes | int
 ) -> None:
-    """Handle a publish to CALLS_EXCHANGE with the routing key `name`. Of a body that was too large, it gets the size."""
+    """Handle a publish to CALLS_EXCHANGE with the routing key `name`. `body` is the size of one that was too large."""
     if client.open_calls >= _OPEN_CALLS_MAX:
         raise precondition_failed(f"a connection can have {_OPEN_CALLS_MAX} open calls on {CALLS_EXCHANGE}")
     held_bytes = 0 if isinstance(body, int) else len(body)

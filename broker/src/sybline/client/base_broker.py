@@ -35,11 +35,12 @@ from sybline.client.publishing.publish_options import DEFAULT_OPTIONS, Duration,
 from sybline.client.publishing.publisher import Publisher
 from sybline.client.queue_info import QueueInfo
 from sybline.client.resources import Resources
+from sybline.client.results import ResultMethods
 from sybline.queue_options import QueueKeywords, QueueOptions
 from sybline.v1 import accounts_pb2, admin_pb2, mq_pb2, queues_pb2
 
 
-class BaseBroker(ExchangeMethods, JobMethods):
+class BaseBroker(ExchangeMethods, JobMethods, ResultMethods):
     """All methods of `Broker` except `blocking`, so that the blocking client can build on it."""
 
     def __init__(

@@ -56,7 +56,7 @@ class ResultMethods(ABC):
     @abstractmethod
     def _timeout_s(self, timeout: float | None) -> float: ...
 
-    async def store_result(  # noqa: PLR0913 - public functions list their parameters
+    async def store_result(
         self,
         queue: str,
         key: str,

@@ -176,12 +176,12 @@ class ResultOperations:
             return
         if self._long_calls.has_ended:
             raise Overloaded("waits on a member that is stopping")
-        with self._long_calls.track_call(call.caller, waiter.woken.set), self._watch(waiter, keys):
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    while not (is_over() or self._long_calls.has_ended):
-                        waiter.woken.clear()
-                        await waiter.woken.wait()
+        tracked = self._long_calls.track_call(call.caller, waiter.woken.set)
+        with tracked, self._watch(waiter, keys), suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                while not (is_over() or self._long_calls.has_ended):
+                    waiter.woken.clear()
+                    await waiter.woken.wait()
 
     @contextmanager
     def _watch(self, waiter: _Waiter, hashes: Iterable[bytes]) -> Iterator[None]:

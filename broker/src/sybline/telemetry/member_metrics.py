@@ -49,6 +49,9 @@ class StateMachineView(Protocol):
     def table_sizes(self) -> Mapping[str, tuple[int, int]]:
         """Return the rows and the limit of each table that grows with the rate of calls."""
 
+    def count_results(self) -> tuple[int, int]:
+        """Return the number of stored results, and the bytes of their values."""
+
     def count_table_rejections(self) -> Mapping[str, int]:
         """Return how often each of those tables has rejected new rows."""
 
@@ -336,6 +339,8 @@ _TABLE_ROWS_MAX: Final = Family(
 _TABLE_REJECTIONS: Final = Family(
     "sybline_table_rejections_total", "counter", "Calls, and routing keys of a batch, that a full table has rejected."
 )
+_RESULTS: Final = Family("sybline_results", "gauge", "Stored results of jobs, and counters of chords.")
+_RESULT_BYTES: Final = Family("sybline_result_bytes", "gauge", "The bytes of those results on disk.")
 _DELETED: Final = Family("sybline_messages_deleted_total", "counter", "Messages deleted with their queues.")
 
 
@@ -386,6 +391,7 @@ def render_cluster_totals(machine: StateMachineView, queues: list[QueueStats]) -
         (_BINDINGS, machine.binding_count()),
         (_SUSPENDED, int(machine.is_expiry_suspended)),
         (_DELETED, machine.deleted_messages),
+        *zip((_RESULTS, _RESULT_BYTES), machine.count_results(), strict=True),
     )
     parts = [render_family(family, [("", value)]) for family, value in values]
     sizes = machine.table_sizes()

@@ -80,6 +80,26 @@ def parked_orphan_moves_and_is_claimed(log):
 
 
 @case
+def results_are_counted_swept_and_merged(log):
+    def store(numbers, ttl_ms, counter=b""):
+        writes = tuple(
+            c.ResultWrite("q", each.to_bytes(16, "little"), 3, ttl_ms, 0, False, counter, 1) for each in numbers
+        )
+        runs, bodies = (c.EnqueueRun(0, 1, 1),) * len(writes), memoryview(bytes(len(writes)))
+        log.do(c.StoreResults(log.root, ("",), runs, bodies, results=writes))
+
+    def forget(numbers):
+        log.do(c.ForgetResults(log.root, tuple(each.to_bytes(16, "little") for each in numbers)))
+
+    store([1], 1_000, b"c" * 16)
+    store(range(2, 600), 900_000)
+    store([600], 900_000, b"c" * 16)
+    log.one_tick(20_000)
+    forget(range(2, 500))
+    forget([599])
+
+
+@case
 def job_history_is_merged(log):
     log.queue("q")
     log.do(c.SetJobDefaults(log.root, "q", enabled=True, history_ms=5_000))

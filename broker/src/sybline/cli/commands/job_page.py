@@ -1,5 +1,6 @@
 """`sybline queues job`: what happened to one job, as its page in the console shows it."""
 
+import codecs
 import time
 from argparse import Namespace
 from datetime import UTC, datetime
@@ -15,6 +16,7 @@ from sybline.client.job_views.operations import FoundJob
 from sybline.client.job_views.queues import DUE
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
+from sybline.v1.results_pb2 import Result
 
 
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -49,8 +51,8 @@ def _number_attempts(job: FoundJob) -> None:
 
 
 async def describe_job(jobs: Jobs, job: FoundJob, *, queue: str = "") -> CommandResult:
-    """The status is 1 without a message or a run. With `queue`, the page names that in place of the stored message."""
-    (found, history, notes), waits = job, await _explain_wait(jobs, job)
+    """The status is 1 if nothing was found. With `queue`, the page names that in place of the stored message."""
+    (found, history, notes, result), waits = job, await _explain_wait(jobs, job)
     _number_attempts(job)
     if found:
         blocks = [_describe_message(*each, job_queue=queue) for each in found]
@@ -61,14 +63,17 @@ async def describe_job(jobs: Jobs, job: FoundJob, *, queue: str = "") -> Command
         rows = [("job", last.job), ("tenant", last.group), ("state", job.state), *_error_rows(last)]
         rows += [("worker", last.worker), ("ended", _format_moment(last.ended_at_ms)), ("queue", queue)]
         blocks = [_format_rows(rows)]
+    elif result is not None:
+        blocks = [_format_rows([("state", job.state), ("queue", queue)])]
     else:
         blocks = [escape_controls(f"job {jobs.arguments.job_id} was not found")]
     attempts = format_runs(history, "No finished run is recorded.") if history.enabled else ""
-    blocks += [attempts, "\n".join(map(escape_controls, notes))]
+    blocks += [_describe_result(result) if result else "", attempts, "\n".join(map(escape_controls, notes))]
     messages = [{"queue": place, **(job_as_dict if queue else as_dict)(each)} for place, each in found]
     data = {"state": job.state, "messages": messages, "waits": waits, "history": as_dict(history), "notes": notes}
+    data |= {"result": as_dict(result)} if result else {}
     data |= {"queue": queue} if queue else {}
-    return CommandResult(data, "\n\n".join(filter(None, blocks)), status=int(not (found or history.runs)))
+    return CommandResult(data, "\n\n".join(filter(None, blocks)), status=int(not (found or history.runs or result)))
 
 
 def _describe_message(queue: str, message: pb.StoredMessage, *, job_queue: str) -> str:
@@ -90,6 +95,17 @@ def _describe_message(queue: str, message: pb.StoredMessage, *, job_queue: str) 
             ("queue", job_queue) if job_queue else ("message", stored),
         ]
     )
+
+
+def _describe_result(result: Result) -> str:
+    is_cut = len(result.value) < result.value_bytes
+    try:  # A cut may split the last character.
+        text = codecs.getincrementaldecoder("utf-8")().decode(result.value, final=not is_cut)
+        text += f"… ({result.value_bytes:,} bytes)" * is_cut
+    except UnicodeDecodeError:
+        text = f"{result.value_bytes:,} bytes of {result.content_type or 'binary data'}"
+    rows = [("progress" if result.status == "running" else "result", result.state or result.status), ("value", text)]
+    return _format_rows([*rows, ("kept until", _format_moment(result.expires_at_ms))])
 
 
 def _error_rows(failed: pb.StoredMessage | pb.JobRun) -> list[tuple[str, str]]:

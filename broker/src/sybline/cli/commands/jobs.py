@@ -146,10 +146,10 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
             job = await selection.jobs.find_job(queue.name, arguments.job_id, places)
             if job.messages or job.state == "done":
                 return await job_page.describe_job(selection.jobs, job, queue=queue.name)
-            ended += [(job, queue.name)] if job.history.runs else []  # Its retry may be in another queue.
+            ended += [(job, queue.name)] if job.history.runs or job.result else []  # Its retry may be in another queue.
             selection.notes += job.notes
     missing = FoundJob([], pb.FindJobRunsResponse(), []), ""
-    job, name = max(ended, key=lambda each: each[0].history.runs[0].ended_at_ms, default=missing)
+    job, name = max(ended, key=lambda each: [run.ended_at_ms for run in each[0].history.runs[:1]], default=missing)
     return await job_page.describe_job(selection.jobs, job._replace(notes=selection.notes), queue=name)
 
 

@@ -70,7 +70,7 @@ class Jobs(JobOperations):
         return await self.client.call_with_retries(method, request)
 
     def is_unsearchable(self, error: Exception) -> bool:
-        codes = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND
+        codes = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED
         return isinstance(error, CallFailed) and error.code in codes
 
     async def resolve_job(self, queues: Iterable[str]) -> None:

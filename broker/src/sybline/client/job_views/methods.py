@@ -36,7 +36,7 @@ class _Operations(JobOperations):
         return await call(timeout_s=self.timeout_s, is_idempotent=not isinstance(request, pb.PurgeMatchingRequest))
 
     def is_unsearchable(self, error: Exception) -> bool:
-        is_missing = isinstance(error, BrokerError) and error.reason == "QUEUE_NOT_FOUND"
+        is_missing = isinstance(error, BrokerError) and error.reason in ("QUEUE_NOT_FOUND", "MEMBERS_TOO_OLD")
         return is_missing or isinstance(error, PermissionDeniedError)
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:

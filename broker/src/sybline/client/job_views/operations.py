@@ -7,11 +7,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from sybline import limits
 from sybline.client.job_views.scans import PAGE_SIZE, Counts, Scan, Take
 from sybline.client.listing import list_all
 from sybline.v1 import queues_pb2 as pb
+from sybline.v1 import results_pb2
 
 _RUNS_MAX: Final = 100
+RESULT_BYTES: Final = 4_096
+_STATES_OF_RESULTS: Final = {"succeeded": "done", "failed": "failed", "cancelled": "cancelled"}
 PlacedMessage = tuple[str, pb.StoredMessage]  # With the name of its queue.
 
 
@@ -21,12 +25,14 @@ class FoundJob(NamedTuple):
     messages: list[PlacedMessage]
     history: pb.FindJobRunsResponse
     notes: list[str]  # What was not searched.
+    result: results_pb2.Result | None = None  # Its value is cut to RESULT_BYTES.
 
     @property
     def state(self) -> str:
         if self.messages:
             return self.messages[0][1].job_state or "unknown"
-        return next((each.outcome for each in self.history.runs[:1] if each.outcome in ("done", "failed")), "unknown")
+        stored = _STATES_OF_RESULTS.get(self.result.status if self.result else "", "unknown")
+        return next((each.outcome for each in self.history.runs[:1] if each.outcome in ("done", "failed")), stored)
 
 
 class JobOperations(ABC):
@@ -38,7 +44,7 @@ class JobOperations(ABC):
 
     @abstractmethod
     def is_unsearchable(self, error: Exception) -> bool:
-        """Return whether a call failed because its queue is missing or forbidden."""
+        """Return whether a call failed because its queue is missing or forbidden, or the member lacks its method."""
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:
         """Run a scan, and return its total. A subclass can report its progress."""
@@ -138,7 +144,7 @@ class JobOperations(ABC):
             if not self.is_unsearchable(error):
                 raise
             why_missing = f"The history was not searched: {error}"
-        job = FoundJob([], history, [])
+        job = FoundJob([], history, [], await self._peek_at_result(name, job_id))
         places = await self._list_places(name) if places is None else places
         scans = {each: Scan(pb.FindMessagesRequest(name=each, filter=wanted)) for each in places}
         while scans:  # Queues take turns, so that a backlog hides no failure.
@@ -153,12 +159,23 @@ class JobOperations(ABC):
                 job.messages.extend((place, each) for each in page.messages if name in (place, each.dead_letter.queue))
                 if not scan.is_over:
                     scans[place] = scan
-            if job.messages or job.state == "done":
+            if job.messages or (history.runs and job.state == "done"):
                 break
         job.notes.extend(f"Queue {place} was not searched to its end for further copies." for place in scans)
         if not history.enabled:
             job.notes.append(why_missing)
         return job
+
+    async def _peek_at_result(self, queue: str, job_id: str) -> results_pb2.Result | None:
+        if not 0 < len(job_id.encode()) <= limits.RESULT_KEY_BYTES_MAX:
+            return None
+        request = results_pb2.GetResultsRequest(keys=[job_id], queue=queue, peek=True, value_bytes_max=RESULT_BYTES)
+        try:
+            return next(iter((await self.call("Queues.GetResults", request)).results), None)
+        except Exception as error:  # Only the subclass knows its errors.
+            if not self.is_unsearchable(error):
+                raise
+            return None  # The search for its messages reports a denial.
 
     async def _list_places(self, name: str) -> list[str]:
         """Return a queue, and those that may hold its dead letters."""

@@ -1,6 +1,7 @@
 // A job's page. Its address has the job's queue and id, which stay the same through retries, failure and a redrive.
 import { namedObject, namedVhost, pathOf } from "./address.js";
 import { fetchData, loadVerdicts, noteJobs } from "./api.js";
+import { decode, fromBase64 } from "./body.js";
 import { command } from "./dialog.js";
 import { h, icon, moment, pairs, setText } from "./dom.js";
 import { drawRuns } from "./job_runs.js";
@@ -12,6 +13,7 @@ import { callWhenFree, labelOf, scan } from "./scan.js";
 import { speakOfJobs } from "./words.js";
 
 const RUNS_MAX = 100;
+const RESULT_BYTES = 4096;
 const SETTLE_MS = 3000; // A run reaches the history within 2 s, and a scan misses a job that is changing queues.
 const GONE = "This job is no longer in its queue: it has finished, or was deleted.";
 
@@ -57,6 +59,27 @@ async function findMessages(name, filter, notes, goesOn) {
   for (const place of cursors.keys()) notes.push(`Queue ${place} was not searched to its end for further copies.`);
   await loadVerdicts(found.flatMap(([place]) => ["PurgeQueue", "RedriveQueue"].map((action) => [action, place])));
   return found;
+}
+
+/** Return the job's result or progress, if it has one. */
+async function findResult(queue, id, notes) {
+  try {
+    return (await callWhenFree("GetResults", { keys: [id], queue, peek: true, value_bytes_max: RESULT_BYTES })).results[0];
+  } catch (error) {
+    notes.push(`The result was not read: ${error.message}`);
+  }
+}
+
+function drawResult({ status, state, value, value_bytes: size, content_type: type, expires_at_ms: expiresMs }) {
+  const [bytes, title] = [fromBase64(value), status === "running" ? "Progress" : "Result"],
+    text = decode(bytes, bytes.length < size);
+  const facts = [
+    ["State", state || status],
+    ["Size", `${size.toLocaleString("en")} bytes${type ? ` of ${type}` : ""}`],
+    ["Kept until", moment(expiresMs)],
+  ];
+  const shown = text && h("pre", bytes.length < size ? `${text}…` : text);
+  return h("section.card.whole", { "aria-label": title }, h("h2", title), h("dl.pairs", pairs(facts)), shown);
 }
 
 function drawStored([name, stored], runs) {
@@ -113,23 +136,25 @@ export function jobPage(main) {
     const [place, job] = found[0] ?? [],
       isDue = job?.job_state !== "failed" && ["ready", "blocked"].includes(labelOf(job?.state)),
       queue = isDue && (await fetchData("job-queue", { name: place, tenant: job.group }));
-    return { history, found, notes, queue, total: weighTime(beganMs) };
+    const result = await findResult(name, id, notes);
+    return { history, found, result, notes, queue, total: weighTime(beganMs) };
   }
 
-  function draw({ history, found, notes, queue }) {
+  function draw({ history, found, result, notes, queue }) {
     const [last] = history.runs,
       // An earlier failure is not the end of a job that this page has seen in a queue since.
       isOpen = ["retried", "unknown", undefined, ...(known?.state ? ["failed"] : [])].includes(last?.outcome);
-    absentMs = found.length || !isOpen ? undefined : (absentMs ?? Date.now());
+    absentMs = found.length || !isOpen || result?.status === "succeeded" ? undefined : (absentMs ?? Date.now());
     const isSettled = !absentMs || Date.now() - absentMs >= SETTLE_MS;
     known = found[0]?.[1] ?? known ?? last;
-    setText(title, known ? known.call || known.job || id : isSettled ? `Job ${id} was not found` : "Searching …");
+    setText(title, known ? known.call || known.job || id : result ? id : isSettled ? `Job ${id} was not found` : "Searching …");
     update(
       body,
       queue && h("ul.card.waits", { "aria-label": "Why it waits" }, drawWaits(ownWaits(queue, found[0][1]))),
       found.map((each) => drawStored(each, history.runs)),
       !isSettled && h("p.soft", "The job is not in its queue. Looking for its last run …"),
       isSettled && !found.length && (last ? drawFinished(last) : known && h("p.soft", GONE)),
+      result && drawResult(result),
       history.enabled && drawAttempts(history),
       notes.map((text) => h("p.soft", text)),
       h("p.command", h("span", "Equivalent command"), h("code", command("queues job", name, id))),
