@@ -17,6 +17,7 @@ from sybline.v1 import (
     messaging_pb2,
     mq_pb2,
     queues_pb2,
+    results_pb2,
     streams_pb2,
     vhosts_pb2,
 )
@@ -31,6 +32,7 @@ FILES: Final = (
     messaging_pb2,
     mq_pb2,
     queues_pb2,
+    results_pb2,
     streams_pb2,
     vhosts_pb2,
 )

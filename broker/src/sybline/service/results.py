@@ -30,7 +30,6 @@ from sybline.v1 import results_pb2 as pb
 
 _RANKS: Final = {"running": Rank.RUNNING, "failed": Rank.FAILED, "succeeded": Rank.SUCCEEDED, "": Rank.SUCCEEDED}
 _LABEL_BYTES_MAX: Final = 255
-_ADD_MAX: Final = 1 << 40
 _RESPONSE_BYTES: Final = limits.MIB  # A larger value is the only one of its response.
 _NO_QUEUE: Final = ""
 
@@ -88,8 +87,8 @@ class ResultOperations:
             raise invalid("status", "status must be running, failed or succeeded, not {}", new.status)
         if new.ttl_ms > limits.RESULT_TTL_MS_MAX:
             raise invalid("ttl_ms", "ttl_ms can be at most {}, not {}", limits.RESULT_TTL_MS_MAX, new.ttl_ms)
-        if abs(new.add) > _ADD_MAX or (new.add and not new.counter):
-            raise invalid("add", "add needs a counter, and must be from -{} to {}", _ADD_MAX, _ADD_MAX)
+        if new.add and not new.counter:
+            raise invalid("add", "add needs a counter")
         for field, text in (("state", new.state), ("content_type", new.content_type)):
             if len(text.encode()) > _LABEL_BYTES_MAX:
                 raise invalid(field, "{} can have at most {} bytes", TrustedText(field), _LABEL_BYTES_MAX)

@@ -16,7 +16,7 @@ from sybline.state_machine.results.table import HASH_BYTES, NO_COUNTER, PREFIX_B
 from sybline.state_machine.state import State
 from sybline.util.ranges import Range, join_ranges
 
-_COUNT_MAX: Final = 1 << 62
+_COUNT_MAX: Final = (1 << 31) - 1
 
 
 class Rank(IntEnum):
