@@ -33,6 +33,7 @@ from sybline.state_machine.commands import (
     ChangeGroups,
     ChangePassword,
     ChangeQueue,
+    ChangeRoles,
     ChangeSchedule,
     ChooseSettings,
     ClaimOrphan,
@@ -110,6 +111,7 @@ from sybline.state_machine.commands import (
     ResumeExpiry,
     RouteDeadLetters,
     RunNow,
+    RunSchedule,
     Scope,
     SetClaim,
     SetClock,
@@ -565,6 +567,10 @@ class CommandLog:
                     claim = {"due": 0, "claim": rule["x-sybline-due"], "outcome": rng.choice(("", "", "missed"))}
                     step = rng.choice((claim, {"part": rng.randrange(3)})) | {"scheduler": rng.choice("ab")}
                     rule |= {f"x-sybline-{key}": str(value) for key, value in step.items()}
+                if self._machine.version >= versions.EXTRA_RUNS and rng.random() < 0.3:
+                    rule["x-sybline-extra"] = "1"
+            elif self._machine.version >= versions.EXTRA_RUNS and rng.random() < 0.15:
+                return RunSchedule(caller, queue, "nightly", rng.choice("abc"))
             elif rng.random() < 0.15:
                 return ChangeSchedule(caller, queue, "nightly", rng.choice(("pause", "resume", "forget")))
         sets = [header_set({"x-deduplication-header": key, **rule}) for key in keys]
@@ -706,6 +712,8 @@ class CommandLog:
         rng = self._rng
         caller, user, role = self._caller(), rng.choice(("cid", "dan", "eve")), rng.choice(ROLES)
         permissions = (Permission("GetMessages", ("*",), ("a", "b-*")), Permission("CreateQueue", ("*",), ()))
+        if self._machine.version >= versions.CHANGES_OF_ROLES and rng.random() < 0.1:
+            return ChangeRoles(caller, user, (role,), (rng.choice(ROLES),))
         return rng.choice(
             (
                 CreateUser(caller, user, PASSWORD),

@@ -25,6 +25,7 @@ from sybline.client.connections.access import Access
 from sybline.client.connections.connection import Connection
 from sybline.console.history import EVERY_S
 from sybline.console.serving import serve
+from sybline.console.single_sign_on import SignOnOptions
 from sybline.membership.configuration import MemberInfo
 from sybline.service.context import CertificateInUse
 from sybline.v1 import admin_pb2, vhosts_pb2
@@ -152,12 +153,14 @@ async def open_shop(*, samples: int) -> AsyncIterator[str]:
 
 
 @contextlib.asynccontextmanager
-async def serve_console(api: Api, *followers: str, port: int = 0, is_secure: bool = False) -> AsyncIterator[str]:
+async def serve_console(
+    api: Api, *followers: str, port: int = 0, is_secure: bool = False, sign_on: SignOnOptions | None = None
+) -> AsyncIterator[str]:
     """Serve the console for the time of a block, which gets its address."""
     said = asyncio.get_running_loop().create_future()
     access = Access((api.address, *followers), "", "")
     console = asyncio.create_task(
-        serve(access, f"127.0.0.1:{port}", is_secure=is_secure, say=said.set_result, clock=api.clock)
+        serve(access, f"127.0.0.1:{port}", is_secure=is_secure, sign_on=sign_on, say=said.set_result, clock=api.clock)
     )
     try:
         await asyncio.wait({said, console}, return_when=asyncio.FIRST_COMPLETED)

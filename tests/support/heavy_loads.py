@@ -317,6 +317,7 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.SetJobDefaults(root, "q", enabled=True))
         log.apply(c.ChangeQueue(root, "q", (("max_unacked", 100),)))
         log.apply(c.ChangeGroups(root, "q", (("g", (("paused", True),)),)))
+        log.apply(c.RunSchedule(root, "q", "nightly", "key"))
         log.apply(c.ChangeSchedule(root, "q", "nightly", "forget"))
         log.apply(c.CancelByKey(root, "q", bytes(16)))
         log.apply(c.FreeKey(root, "q", bytes(16)))
@@ -390,6 +391,8 @@ def small_commands_in_a_large_cluster(log, size):
             c.ReplaceRole(root, "role", "{ }", grant),
             c.AssignRole(root, "ann", "role"),
             c.UnassignRole(root, "ann", "role"),
+            c.ChangeRoles(root, "ann", ("role",), ()),
+            c.ChangeRoles(root, "ann", (), ("role",)),
             c.DeleteRole(root, "role"),
             c.RenewSession(user, token_named("ann"), 1_000),
             c.RenewPasswordHash("ann", epoch, PASSWORD),

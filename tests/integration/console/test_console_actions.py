@@ -43,11 +43,11 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
     await fill(page, "Save", "The role auditor is saved.", name="auditor", allow="PeekQueue:*\nListAccounts")
     await page.get_by_role("button", name="New user").click()
     await page.locator("[name=username]").fill("ann/b")
-    await page.locator("[name=password]").fill("a")
+    await page.locator("[name=password]").fill("a password")
     await page.locator("[name=publish]").fill("orders")
     await page.get_by_role("button", name="Create").click()
     await expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("username must")
-    await fill(page, "Create", "ann may log in now.", username="ann", password="a", publish="orders\nreturns")
+    await fill(page, "Create", "ann may log in now.", username="ann", password="a password", publish="orders\nreturns")
     ann, auditor = page.get_by_role("row", name="ann user.ann"), page.get_by_role("row", name="auditor")
     await ann.get_by_role("button", name="Roles").click()
     await expect(page.locator("dialog textarea")).to_have_value("user.ann")
@@ -62,7 +62,7 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
     await fill(page, "Save", "The role auditor is saved.", deny="PeekQueue:salaries")
     await expect(auditor.last).to_contain_text("not PeekQueue on salaries")
     await page.get_by_role("row", name="ann auditor").get_by_role("button", name="Password").click()
-    await fill(page, "Change", "ann has a new password.", password="b")
+    await fill(page, "Change", "ann has a new password.", password="another one")
     await page.get_by_role("row", name="user.ann").get_by_role("button", name="Delete").click()
     await fill(page, "Delete", "The role user.ann is deleted.")
 
@@ -84,7 +84,7 @@ async def test_an_administrator_manages_users_roles_and_queues(page: Page) -> No
 
     # What was made above holds: this user may look at a queue, and is offered nothing else.
     await page.get_by_role("button", name="Log out").first.click()
-    await log_in(page, "ann", "b")
+    await log_in(page, "ann", "another one")
     await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
         [
             "Sybline",
@@ -264,7 +264,9 @@ async def test_one_of_10000_queues_can_be_found_and_opened_by_keyboard(page: Pag
     await expect(page.get_by_role("heading", level=1)).to_have_text("queue-4990")
 
 
-async def test_console_renews_its_session_and_stops_polling_a_page_after_leaving_it(page: Page) -> None:
+async def test_console_renews_the_session_of_an_active_user_and_stops_polling_a_page_after_leaving_it(
+    page: Page,
+) -> None:
     assert page.context.browser is not None
     address, page = page.url, await open_page(page.context.browser, page.url)  # All tabs of a context share its clock.
     wrong = watch_for_faults(page, address)
@@ -276,8 +278,9 @@ async def test_console_renews_its_session_and_stops_polling_a_page_after_leaving
     await expect(page.get_by_role("row", name=ADMIN)).to_be_visible()
     asked: list[str] = []
     page.on("request", lambda request: asked.append(request.url))
+    await page.clock.run_for("01:00")
     async with page.expect_response("**/api/call/Accounts/RenewSession") as renewed:
-        await page.clock.run_for("05:00")
+        await page.keyboard.press("Shift")
     assert (await renewed.value).ok
     assert [url for url in asked if url.endswith("queues")] == []
     assert [text for text in wrong if "status of 504" not in text] == []

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 from urllib.parse import quote
@@ -23,6 +23,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from sybline import limits
 from sybline.auth.https import ProviderError
 from sybline.client.errors import MEMBER_TOO_OLD_TEXT, read_reason
+from sybline.client.listing import Calling
 from sybline.clock import Clock
 from sybline.console.assets import Assets
 from sybline.console.browser import (
@@ -42,6 +43,7 @@ from sybline.console.responses import RecentResponses
 from sybline.console.sign_on_routes import REFRESH_SUFFIX, SignOnRoutes, report_provider_error
 from sybline.console.single_sign_on import SignOnOptions, SingleSignOn
 from sybline.console.troubles import describe_vhost_limits, severity_sort_key
+from sybline.console.users import change_user
 from sybline.console.vhosts import VhostQueues, list_queues_in_all_vhosts, list_queues_in_selected_vhost, list_vhosts
 from sybline.documents.document import DocumentError
 from sybline.documents.json_reader import parse_json
@@ -134,6 +136,7 @@ class Console:
             "/queue": {"GET": operation(self._get_queue, query=("name", _VHOST))},
             "/job-queue": {"GET": operation(self._get_job_queue, query=("name", _VHOST))},
             "/retries": {"GET": operation(self._get_retries, query=("name", _VHOST))},
+            "/call/Users/{change}": {"POST": operation(self._change_user, reads_body=True)},
             "/call/{service}/{method}": {"POST": operation(self._forward_rpc, reads_body=True)},
         }
         if self._sign_on is not None:
@@ -333,20 +336,34 @@ class Console:
             await session.call("Accounts.WhoAmI", accounts_pb2.WhoAmIRequest())
         call_request = read_message(await read_body(request), GetMessageClass(method.input_type)())
         name = method.name if service.name in ("MQEndpoints", "Admin") else f"{service.name}.{method.name}"
+
+        async def forward(call: Calling) -> dict[str, Any]:
+            return message_to_json(await call(name, call_request))
+
+        return await self._run_once(request, forward)
+
+    async def _change_user(self, request: Request) -> Response:
+        body, vhost = await read_body(request, limits.ROLE_DOCUMENT_BYTES_MAX), self._session(request).vhost
+        return await self._run_once(request, partial(change_user, request.path_params["change"], body, vhost))
+
+    async def _run_once(self, request: Request, work: Callable[[Calling], Awaitable[dict[str, Any]]]) -> Response:
+        """Let `work` make its calls, once for the request's key, and warn of the managed objects that it changes."""
+        session, key, warnings = self._session(request), request.headers.get(IDEMPOTENCY_KEY, ""), list[str]()
         managed = ManagedObjects(
             lambda rpc, asked, is_wide: (session.for_cluster() if is_wide else session).call(rpc, asked)
         )
-        key = request.headers.get(IDEMPOTENCY_KEY, "")
 
-        async def call() -> dict[str, Any]:
-            warnings = await managed.warnings_for(call_request)
-            response = message_to_json(await session.call(name, call_request, within_s=CALL_S, key=key))
-            return {**response, "managed_warnings": warnings} if warnings else response
+        async def call(method: str, call_request: Any) -> Any:
+            warnings.extend(await managed.warnings_for(call_request))
+            return await session.call(method, call_request, within_s=CALL_S, key=key)
+
+        async def run() -> dict[str, Any]:
+            return await work(call) | ({"managed_warnings": warnings} if warnings else {})
 
         if not key:
-            return JSONResponse(await call())
+            return JSONResponse(await run())
         check_idempotency_key(key)
-        return JSONResponse(await self._responses.run_once((session, name, key), call))
+        return JSONResponse(await self._responses.run_once((session, request.scope["path"], key), run))
 
 
 def _summarise_vhost(listing: VhostQueues, rows: Sequence[ShownQueue]) -> dict[str, object]:

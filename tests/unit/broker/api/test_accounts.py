@@ -40,7 +40,6 @@ DOCUMENT = json.dumps({"role": "reader", "actions": {"GetMessages": "deny:q1,all
         ("DeleteRoutingKey", mq.DeleteRoute(queueName="q", routeName="k")),
         ("CreateUser", mq.UserCreds(username="bob", password="p")),
         ("DeleteUser", mq.UserInformation(username="bob")),
-        ("ChangePassword", mq.ChangeCredentials(username="a", oldPassword="o", newPassword="n")),
         ("CreateRole", mq.CreateRoleRequest(role=DOCUMENT)),
         ("AssignRole", mq.AssignRoleRequest(role="ROOT", username="bob")),
         ("UnassignRole", mq.UnassignRoleRequest(role="no-such-role", username="nobody")),

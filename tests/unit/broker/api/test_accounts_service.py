@@ -215,6 +215,7 @@ async def sessions(call: Call, username: str) -> Any:
         ("DeleteUser", {"username": "bob"}, "DeleteUser"),
         ("AssignRole", {"username": "ann", "role": "ADMIN"}, "AssignRole"),
         ("UnassignRole", {"username": "ann", "role": "ADMIN"}, "UnassignRole"),
+        ("ChangeRoles", {"username": "ann", "assign": ["ADMIN"]}, "AssignRole"),
         ("PutRole", {"name": "clerk", "rights": [READING]}, "CreateRole"),
         ("DeleteRole", {"name": "clerk"}, "DeleteRole"),
     ],

@@ -233,6 +233,8 @@ async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Cal
         ("ListGroups", {}, "PeekQueue"),
         ("FindJobRuns", {}, "PeekQueue"),
         ("ForgetSchedule", {"schedule": "s"}, "CreateQueue"),
+        ("RunSchedule", {"schedule": "s"}, "CreateQueue"),
+        ("RunSchedule", {"schedule": "s", "due_at_ms": 1}, "CreateQueue"),
         ("CancelByKey", {"unique_key": "k"}, "PurgeQueue"),
         ("FreeKey", {"unique_key": "k"}, "PurgeQueue"),
         ("RescheduleMessages", {"ids": [1], "delay_ms": 1}, "PurgeQueue"),

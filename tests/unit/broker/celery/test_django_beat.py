@@ -15,7 +15,7 @@ from django.test.utils import CaptureQueriesContext
 from sybline.celery.beat import distant_entries
 from sybline.celery.beat.clock import to_datetime
 from sybline.celery.beat.record import Record
-from sybline.v1.queues_pb2 import ConfigureQueueRequest, ConfigureScheduleRequest
+from sybline.v1.queues_pb2 import ConfigureQueueRequest, ConfigureScheduleRequest, RunScheduleRequest
 from tests.support.admin_cli import ask
 from tests.support.clocked_beats import START_MS, serving_beats
 
@@ -267,3 +267,12 @@ async def test_distant_entries_are_listed_followed_and_caught_up_in_pages(site, 
     await site.runs_at(20, running)
     assert next_hours(site) == [0] + [21] * 5
     assert await site.runs_at(86_400, site.start(None, kind=site.stock)) == 5
+
+
+async def test_extra_run_leaves_the_last_run_of_an_entry_alone(site):
+    row = site.add()
+    await site.runs_at(10, *(both := [site.start(None, kind=site.stock) for _ in range(2)]))
+    await ask(site.api.address, "Queues.RunSchedule", RunScheduleRequest(name="celery", schedule="job"))
+    assert [await site.runs_at(each, *both) for each in (15, 59, 60)] == [1, 1, 2]
+    row.refresh_from_db()
+    assert (row.total_run_count, row.last_run_at) == (1, to_datetime(START_MS + 60_000))

@@ -16,6 +16,7 @@ from tests.support.admin_cli import ask
 from tests.support.cluster import ADMIN
 from tests.support.python_client import connect
 from tests.support.schedules import occurrence
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture
@@ -204,3 +205,20 @@ async def test_retry_with_copied_headers_is_stored(api, broker):
 async def test_invalid_header_is_named(api, broker, header, value):
     with pytest.raises(sybline.PublishError, match=f"invalid header x-sybline-{header}"):
         await broker.publish("q", b"job", headers=occurrence(api.log.now_ms()) | {f"x-sybline-{header}": value})
+
+
+@pytest.mark.parametrize(("is_sent", "said"), [(True, "a scheduler has sent"), (False, "none will")])
+async def test_run_now_waits_and_says_whether_a_scheduler_has_sent_the_run(api, broker, send, typed, is_sent, said):
+    await send(0)
+    command, table = (
+        asyncio.create_task(typed("schedules run-now q nightly")),
+        api.log.machine.vhost(0).schedules()["q"],
+    )
+    await wait_for(lambda: table.requested, what="the request")
+    if is_sent:
+        await broker.publish("q", b"job", headers=occurrence(table["nightly"].requested_ms, extra=1))
+    else:
+        api.log.advance(limits.EXTRA_RUN_WAIT_MS / 1000)
+    status, text = await command
+    assert (status, said in text) == (int(not is_sent), True)
+    assert "has no schedule" in (await typed("schedules run-now q nihgtly"))[1]

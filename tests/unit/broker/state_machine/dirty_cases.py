@@ -196,6 +196,7 @@ def schedule_is_announced_and_paused(log):
     log.queue("q")
     log.send("q", headers=occurrence(0, log.now_ms))
     log.do(c.ChangeSchedule(log.root, "q", "nightly", "pause"))
+    log.do(c.RunSchedule(log.root, "q", "nightly", "key"))
 
 
 @case

@@ -16,6 +16,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.permissions.actions import NAMED_ACTIONS, Action
 from sybline.state_machine.permissions.questions import AccessQuery
+from sybline.v1 import accounts_pb2, vhosts_pb2
 from tests.support.api_server import HANG_S
 from tests.support.operator_specs import USER, accepts
 from tests.unit.operator.topology_world import World
@@ -274,3 +275,17 @@ async def test_a_namespace_with_a_prefix_cannot_have_the_grant_for_celery(world:
     await world.settle()
     assert "spec.celery needs an empty prefix" in world.status(path)["conditions"][0]["message"]
     assert world.machine.credential(USER) is None
+
+
+@pytest.mark.parametrize("vhost", ["", "eu"])
+async def test_existing_role_with_the_name_of_a_user_does_not_widen_its_resource(world: World, vhost: str) -> None:
+    await world.call("Vhosts.PutVhost", vhosts_pb2.PutVhostRequest(name="eu"))
+    everything = [accounts_pb2.Right(action="GetMessages", allow=["*"])]
+    await world.call("Accounts.PutRole", accounts_pb2.PutRoleRequest(name=f"user.{USER}", rights=everything))
+    user = accounts_pb2.CreateUserRequest(username=USER, password="secret", roles=[f"user.{USER}"])
+    await world.call("Accounts.CreateUser", user, vhost)
+    world.user("app", publish=["shop.*"])
+    await world.settle()
+    asked = AccessQuery(Action.GET_MESSAGES, "q"), AccessQuery(Action.SUBMIT_MESSAGE, "shop.a")
+    assert [world.machine.vhost(0).may(USER, each) for each in asked] == [False, not vhost]
+    assert world.machine.vhost(1).may(USER, asked[1]) is False

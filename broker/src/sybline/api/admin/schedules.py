@@ -22,7 +22,7 @@ from sybline.v1 import queues_pb2 as pb
 _SEPARATOR: Final = "\0"  # Between queue and schedule in a page token. No queue's name has it.
 _NEEDS_ATTENTION: Final = ("paused", "overdue", "missed", "skipping")
 _EXTRA_RUN_TEXTS: Final = {
-    "waiting": "the extra run is requested, but no scheduler has sent it yet; it expires within a minute unless one does",
+    "waiting": "the extra run is requested, but not sent yet; it expires within a minute unless a scheduler sends it",
     "sent": "a scheduler has sent the extra run",
     "skipped": (
         "a scheduler took the extra run, but no job was stored: an earlier run has its unique key, or the application "

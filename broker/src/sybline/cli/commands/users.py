@@ -278,7 +278,8 @@ def _cleared_permissions_result(client: MemberClient, response: Any, user: str, 
         "tags",
         nargs="*",
         metavar="TAG",
-        help="management, policymaker, monitoring, administrator or impersonator; others are only stored, or rejected if they look mistyped",
+        help="management, policymaker, monitoring, administrator or impersonator; others are only stored, "
+        "or rejected if they look mistyped",
     ),
     in_vhost=False,
 )

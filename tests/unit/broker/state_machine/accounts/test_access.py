@@ -15,6 +15,7 @@ from sybline.state_machine.commands import (
     Bind,
     Caller,
     ChangePassword,
+    ChangeRoles,
     CreateRole,
     CreateUser,
     DeclareQueue,
@@ -63,7 +64,6 @@ GUARDED: tuple[tuple[Action, str, Callable[[Caller], AnyCommand]], ...] = (
     (Action.MANAGE_QUEUE_ACCESS, "", lambda who: SetQueueAccess(who, "q", (), ())),
     (Action.CREATE_USER, "", lambda who: CreateUser(who, "eve", PASSWORD)),
     (Action.DELETE_USER, "", lambda who: DeleteUser(who, "eve")),
-    (Action.CHANGE_PASSWORD, "", lambda who: ChangePassword(who, PASSWORD, 1)),
     (Action.CREATE_ROLE, "", lambda who: CreateRole(who, "r2", "{}", ())),
     (Action.DELETE_ROLE, "", lambda who: DeleteRole(who, "r2")),
     (Action.ASSIGN_ROLE, "", lambda who: AssignRole(who, "eve", "r2")),
@@ -95,14 +95,32 @@ def test_built_in_role_grants_exactly_its_specified_actions(replicas: Replicas, 
     for action in Action:
         entities = () if action in ADMIN_ACTIONS else ("anything",)
         refused = replicas.machine.decide(caller, PerformAction(action, entities))
-        assert (refused is None) is (action in BUILT_IN[name]), action
+        assert (refused is None) is (
+            action in BUILT_IN[name] or (action is Action.CHANGE_PASSWORD and name != "DENY")
+        ), action
 
 
 def test_table_of_tested_commands_covers_every_action_except_known_exceptions() -> None:
     assert len(QUEUE_ACTIONS) + len(KEY_ACTIONS) + len(ADMIN_ACTIONS) == len(Action)
     unguarded = set(Action) - {action for action, _, _ in GUARDED}
     edge_only = {Action.PEEK_QUEUE, Action.LIST_ACCOUNTS, Action.MANAGE_CLUSTER}
-    assert unguarded - edge_only == {Action.SUBMIT_MESSAGE}
+    assert unguarded - edge_only == {Action.SUBMIT_MESSAGE, Action.CHANGE_PASSWORD}
+
+
+def test_own_password_needs_no_role_but_a_role_can_deny_it(replicas: Replicas) -> None:
+    role(replicas, "shared", Permission("ChangePassword", (), (ANY,)))
+    ann, bob = replicas.user("ann"), replicas.user("bob", "shared")
+    assert replicas.apply(ChangePassword(ann, PASSWORD, replicas.machine.credential("ann").epoch)) == Done()
+    assert replicas.apply(ChangePassword(bob, PASSWORD, 1)) == denied(Action.CHANGE_PASSWORD, "")
+
+
+def test_roles_change_together_or_not_at_all_even_if_the_caller_loses_its_permissions(replicas: Replicas) -> None:
+    ann = replicas.user("ann", "ADMIN", "PRODUCER")
+    for wrong in ("mistyped", "ROOT"):
+        assert isinstance(replicas.apply(ChangeRoles(ann, "ann", ("CONSUMER", wrong), ("PRODUCER",))), Rejected)
+    assert replicas.machine.vhost(0).user("ann").roles == ("ADMIN", "PRODUCER")
+    assert replicas.apply(ChangeRoles(ann, "ann", ("CONSUMER",), ("ADMIN", "PRODUCER", "absent"))) == Done()
+    assert replicas.machine.vhost(0).user("ann").roles == ("CONSUMER",)
 
 
 @pytest.mark.parametrize(("action", "entity", "command"), GUARDED)

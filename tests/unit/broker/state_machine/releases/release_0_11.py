@@ -3,7 +3,8 @@
 from msgspec import structs
 
 from sybline.state_machine import commands as c
-from tests.support.replicas import batch, frame
+from tests.support.replicas import PASSWORD, batch, frame
+from tests.support.schedules import occurrence
 from tests.unit.broker.state_machine.releases.script import before
 
 
@@ -97,3 +98,16 @@ def delayed_exchange_holds_a_message_without_a_route(log):
     log.delayed_exchange("later")
     log.send("q", exchange="later", delay_ms=1_000)
     assert log.machine.queue("amq.delayed.later").scheduled == 1
+
+
+@before("EXTRA_RUNS")
+def extra_run_is_a_regular_one(log):
+    log.queue("q")
+    for headers in ({}, {"x-sybline-extra": "1"}):
+        log.send("q", headers=occurrence(log.now_ms - 1_000) | headers)
+    assert len(log.ids("q")) == 1
+
+
+@before("OWN_PASSWORDS")
+def own_password_needs_a_role(log):
+    assert log.apply(c.ChangePassword(log.user("ann"), PASSWORD, 1)).reason.name == "FORBIDDEN"
