@@ -7,7 +7,7 @@ import pytest
 
 from docs.generate.markdown import DOCS
 
-CONTRACTS = "accounts admin backups exchanges messaging mq queues streams vhosts"
+CONTRACTS = "accounts admin backups exchanges messaging mq queues results streams vhosts"
 # A name leaves this table only with an upgrade step in the release notes.
 PINNED = {
     "sybline": "AccessError AckError AuthenticationError BatchPublishError Binding BlockingBroker BlockingConsumer "

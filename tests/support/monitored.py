@@ -90,6 +90,9 @@ class Machine:
     def table_sizes(self) -> dict[str, tuple[int, int]]:
         return {"idempotency keys": (7, 300_000)}
 
+    def count_results(self) -> tuple[int, int]:
+        return 3, 300
+
     def count_table_rejections(self) -> dict[str, int]:
         return {"idempotency keys": 2}
 

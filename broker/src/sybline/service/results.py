@@ -26,12 +26,13 @@ from sybline.state_machine.permissions.subject import GuardedOperation
 from sybline.state_machine.replies import Delivery, Moved, Rejected, ResultsStored
 from sybline.state_machine.results.rules import FoundResult, Rank
 from sybline.state_machine.results.table import hash_counter, hash_key
+from sybline.state_machine.vhosts.names import QueueKey
 from sybline.v1 import results_pb2 as pb
 
 _RANKS: Final = {"running": Rank.RUNNING, "failed": Rank.FAILED, "succeeded": Rank.SUCCEEDED, "": Rank.SUCCEEDED}
 _LABEL_BYTES_MAX: Final = 255
 _RESPONSE_BYTES: Final = limits.MIB  # A larger value is the only one of its response.
-_NO_QUEUE: Final = ""
+_NO_QUEUE: Final = QueueKey("")
 
 
 class _Waiter:

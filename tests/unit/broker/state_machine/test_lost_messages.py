@@ -9,6 +9,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.queues import lost_messages
 from sybline.state_machine.replies import Moved
+from sybline.state_machine.results import rules as results
 from tests.support.checkpoints import restarted
 from tests.support.command_log import CommandLog
 from tests.support.queue_definitions import stream_declaration
@@ -47,5 +48,6 @@ def test_discarding_lost_messages_leaves_all_other_message_bodies_referenced(see
             ids, offsets = (sum(len(each[kind]) for each in found) for kind in (0, 1))
             command = c.DiscardLost(None, number, bodies, (), offsets)
             assert lost_messages._discard(state, state.numbers[number], command) == Moved(ids + offsets)
+        results.discard_lost(state, bodies)
         copy.check_invariants()
         assert set(live(restarted(copy))) == set(before) - set(lost)

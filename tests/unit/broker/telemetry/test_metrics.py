@@ -176,6 +176,8 @@ def test_local_raft_state_is_exported(metrics: Metrics) -> None:
         "sybline_bindings": 5,
         "sybline_consumers": 3,
         "sybline_messages_deleted_total": 6,
+        "sybline_results": 3,
+        "sybline_result_bytes": 300,
     }
     assert {name: values[name] for name in expected} == expected
 

@@ -56,7 +56,8 @@ class Tunnel:
     """
 
     def __init__(self, connect: Callable[[float], Link], errors: tuple[type[Exception], ...] = ()) -> None:
-        self._connect, self._errors = connect, (OSError, *errors)
+        self._connect = connect
+        self._errors: tuple[type[Exception], ...] = (OSError, *errors)
         self._idle: dict[int, list[Link]] = {}  # By process. Closing those of a parent would end its connections.
 
     def call[T: Message](
@@ -81,10 +82,7 @@ class Tunnel:
             pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
     def _attempt(self, method: str, body: bytes, within_s: float, wait_s: float) -> bytes:
-        try:
-            link = self._idle.get(os.getpid(), []).pop()
-        except IndexError:
-            link = self._connect(within_s)
+        link = self._take_idle() or self._connect(within_s)
         try:
             code, answer = link.request(method, body, within_s + wait_s)
             failure = None if code == CALL_SUCCEEDED_CODE else CallFailure.FromString(answer)
@@ -107,6 +105,12 @@ class Tunnel:
                 ConnectionError(failure.text) if failure.retryable else CallRejectedError(failure.text, failure.reason)
             )
         return answer
+
+    def _take_idle(self) -> Link | None:
+        try:
+            return self._idle.get(os.getpid(), []).pop()
+        except IndexError:  # Another thread may take the last one between a test and the pop.
+            return None
 
     def close(self) -> None:
         """Free this process's idle links. A later call connects again."""

@@ -32,7 +32,7 @@ def held_by(queue: Queue) -> Iterator[tuple[int, int]]:
 
 def needed_by(machine: StateMachine) -> dict[int, set[int]]:
     """Return the sizes of all needed bodies, by position. Queues may know an average instead of the size."""
-    found: dict[int, set[int]] = {}
+    found = {row.position: {row.size_bytes} for row in machine._state.results.values_between(0, 1 << 60)}
     for queue in machine._state.queues.values():
         for position, size in held_by(queue):
             found.setdefault(position, set()).add(size)
