@@ -19,6 +19,8 @@ Queues:
   ListGroups: "`queues show orders`"
   PurgeMatching: "`queues purge orders --group acme --yes`"
   RunMatching: "`queues run-now orders --group acme --yes`"
+  CancelMatching: "`jobs cancel orders --tenant acme --yes`"
+  CancelJobs: "see [cancelling](../cancelling.md)"
   CancelByKey: "see [changing a job](../unique-jobs.md#changing-a-waiting-job)"
   RescheduleMessages: "see [rescheduling](../delayed-messages.md#changing-a-waiting-job)"
   FreeKey: "`queues free-key orders booking-7`"

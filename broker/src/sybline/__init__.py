@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from sybline.client.exchanges import Binding as Binding
     from sybline.client.exchanges import ExchangeInfo as ExchangeInfo
     from sybline.client.headers import Headers as Headers
+    from sybline.client.job_views.cancelling import CancelledJobs as CancelledJobs
     from sybline.client.job_views.filters import HistoryFilter as HistoryFilter
     from sybline.client.job_views.filters import JobFilter as JobFilter
     from sybline.client.job_views.values import JobChange as JobChange
@@ -64,6 +65,7 @@ _MODULES = {
         "job_views.filters": "HistoryFilter JobFilter",
         "publishing.frame": "Skipped",
         "headers": "Headers",
+        "job_views.cancelling": "CancelledJobs",
         "job_views.values": "JobChange JobCounts JobHistory JobInfo JobRun StoredJob",
         "consuming.message": "Confirmation Message",
         "publishing.publish_options": "PublishKeywords",

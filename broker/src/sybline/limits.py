@@ -83,6 +83,7 @@ GROUPS_PER_CHANGE_MAX: Final = 1_000  # The most groups that one call changes.
 GROUP_BUCKETS_MAX: Final = 1_000_000  # Beyond so many groups with used tokens, a queue forgets the empty ones (F-20).
 UNIQUE_KEYS_MAX: Final = 2_000_000  # The most unique keys that are taken in one queue (F-19).
 REPLACEMENT_RUNS: Final = 10  # In the budget of a log entry, a replacement counts as this many runs. It takes 100 us.
+CANCELLED_PER_CALL_MAX: Final = 1_000  # Job ids and stamps.
 KEY_HOLDERS_PER_COMMAND_MAX: Final = 100  # The messages with one unique key that a command changes (F-23).
 UNIQUE_FOR_MS_MAX: Final = 30 * 24 * 3_600 * 1000  # The longest time for which a publish takes its unique key.
 PARKED_ROUTES_MAX: Final = 10_000  # Dead letters pass the parked ones of this many other routes of their queue (D-11).

@@ -19,12 +19,13 @@ from sybline.service.errors import CallError, call_error
 from sybline.service.member import MemberServices
 from sybline.service.request_counts import decode_request
 from sybline.service.validation import too_large
-from sybline.v1 import results_pb2
+from sybline.v1 import queues_pb2, results_pb2
 
 type _Handler = Callable[[Call, Any], Awaitable[bytes]]
 _METHODS: Final[Mapping[str, tuple[type[Message], Callable[[MemberServices], _Handler]]]] = {
     "StoreResults": (results_pb2.StoreResultsRequest, lambda services: services.results.store_results),
     "GetResults": (results_pb2.GetResultsRequest, lambda services: services.results.get_results),
+    "CancelJobs": (queues_pb2.CancelJobsRequest, lambda services: services.cancelling.cancel_jobs),
     "ForgetResults": (results_pb2.ForgetResultsRequest, lambda services: services.results.forget_results),
 }
 _OPEN_CALLS_MAX: Final = 100  # Of one connection.

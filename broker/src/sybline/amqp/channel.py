@@ -30,6 +30,7 @@ from sybline.amqp.transaction import Transaction
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import (
     CALLS_EXCHANGE,
+    CANCELS_QUEUE,
     EARLY_RETURNS_PROPERTY,
     ERROR_QUEUE,
     ORPHANS_QUEUE,
@@ -149,6 +150,8 @@ class AmqpChannel:
             self._set_slots(method)
         elif isinstance(method, methods.QueueDeclare) and method.queue == ORPHANS_QUEUE:
             self._orphans.poll(method)
+        elif isinstance(method, methods.QueueDeclare) and method.queue == CANCELS_QUEUE:
+            self.consumers.watch_cancels(method)
         elif isinstance(method, methods.ChannelClose):
             self.consumers.stop()
             self._start_method_task(self._on_client_close())

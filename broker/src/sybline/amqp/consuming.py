@@ -12,10 +12,11 @@ import structlog
 
 from sybline.amqp.consumer import AmqpConsumer, Verdict
 from sybline.amqp.context import Client, wait_for_commit_result
-from sybline.amqp.delivered import encode_messages
+from sybline.amqp.delivered import encode_messages, encode_notice
 from sybline.amqp.sender import Sender
 from sybline.amqp.tags import DeliveryTags, Unsettled
 from sybline.amqp_codec import methods
+from sybline.amqp_codec.extensions import CANCELS_QUEUE
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, REPAIR_POLL_S, REPAIR_S, MemoryRequest
 from sybline.delivery.consumer_reports import ConsumeOptions
@@ -25,7 +26,9 @@ from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import DataDamaged
+from sybline.jobs.cancelling import CANNOT_STOP_CHARACTERS_MAX
 from sybline.service.amqp_model.errors import Failure, no_leader_error, precondition_failed
+from sybline.state_machine.cancelling.tables import CancelledLeases
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.tasks import ignore
 
@@ -48,6 +51,7 @@ class ChannelConsumers:
         self.active: dict[str, AmqpConsumer] = {}  # By consumer tag.
         self.pollers: dict[str, AmqpConsumer] = {}  # By queue, or by tag for those that have resumed.
         self.is_resumable = False  # Its later consumers mark their deliveries with receipts (T-16).
+        self._cannot_stop: str | None = None  # See `Consumer`.
         self.has_timed_out = False
         self.prefetch = 0  # Of later consumers.
         self.shared_prefetch = SharedCredit()  # Of all consumers that ack.
@@ -71,6 +75,7 @@ class ChannelConsumers:
         if self.is_stopped:
             consumer.stop_leasing()
         consumer.is_resumable = self.is_resumable and consumer.uses_leases and not owner.no_ack
+        consumer.cannot_stop = self._cannot_stop
         if self._client.pause is not None and not owner.no_ack and self._needs_drain(owner):
             consumer.set_withheld(self._client.pause.withholds(consumer.key))
         if consumer.is_poller:
@@ -94,6 +99,8 @@ class ChannelConsumers:
         if owner not in self._open:
             return
         consumer = owner.consumer
+        while consumer.cancelled:
+            self.send_notice(consumer.cancelled.pop(0))
         if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.too_late:
             asyncio.get_running_loop().call_soon(self._handle_consumer_failure_or_cancel, owner)
         elif consumer.has_pending_deliveries:
@@ -174,6 +181,22 @@ class ChannelConsumers:
             owner.settle()
             owner.refill_credit()
         return sent
+
+    # --- cancelled jobs ---
+    def watch_cancels(self, method: methods.QueueDeclare) -> None:
+        """Handle the declaration of CANCELS_QUEUE."""
+        if not isinstance(reason := method.arguments.get("cannot_stop"), str):
+            raise precondition_failed(f"{CANCELS_QUEUE} needs the argument cannot_stop, a text that may be empty")
+        self._cannot_stop = reason[:CANNOT_STOP_CHARACTERS_MAX]
+        for owner in self._open:
+            owner.consumer.cannot_stop = self._cannot_stop
+        if not method.no_wait:
+            self._client.send(self._channel, methods.QueueDeclareOk(CANCELS_QUEUE, 0, 0))
+
+    def send_notice(self, notice: CancelledLeases) -> None:
+        """Notify the worker of cancelled jobs, if it has asked for that."""
+        if self._cannot_stop is not None and not self.is_stopped:
+            self._client.wire.reply(encode_notice(self._client, self._channel, notice))
 
     # --- acks ---
     def buffer_settlement(self, verdict: Verdict, taken: Sequence[tuple[int, Unsettled]]) -> None:

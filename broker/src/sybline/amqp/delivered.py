@@ -1,5 +1,6 @@
 """Encodes leased messages as frames, with the headers that RabbitMQ adds to redeliveries and dead letters."""
 
+import json
 from functools import lru_cache
 from typing import Final
 
@@ -9,11 +10,11 @@ from sybline.amqp.context import Client
 from sybline.amqp.streams import split_around_offset_header
 from sybline.amqp.tags import DeliveryTags
 from sybline.amqp_codec import methods
-from sybline.amqp_codec.extensions import LAST_ATTEMPT_HEADER, RECEIPT_HEADER, REDRIVEN_HEADER
+from sybline.amqp_codec.extensions import CANCELS_QUEUE, LAST_ATTEMPT_HEADER, RECEIPT_HEADER, REDRIVEN_HEADER
 from sybline.amqp_codec.fields import encode_short_string
 from sybline.amqp_codec.frames import FRAME_HEAD, METHOD_FRAME, append_deliveries, append_message, content_frames
-from sybline.amqp_codec.method_codec import IDS
-from sybline.amqp_codec.properties import GROUP_HEADER, split_around_header
+from sybline.amqp_codec.method_codec import IDS, encode_method
+from sybline.amqp_codec.properties import GROUP_HEADER, NO_PROPERTIES, split_around_header
 from sybline.delivery.rows import Row, Rows
 from sybline.jobs.revocations import STORED_AT_HEADER, is_revocation_stream
 from sybline.service.amqp_model.messages import (
@@ -23,12 +24,14 @@ from sybline.service.amqp_model.messages import (
     delivered_properties,
 )
 from sybline.service.wall_time import wall_time
+from sybline.state_machine.cancelling.tables import CancelledLeases
 from sybline.state_machine.metadata.header_values import is_amqp_header_set
 from sybline.state_machine.queues.dead_lettering.deaths import Route
 
 _DELIVER: Final = IDS[methods.BasicDeliver]
 _GET_OK: Final = IDS[methods.BasicGetOk]
 _RECEIPT_NAME: Final = encode_short_string(RECEIPT_HEADER)
+_REPLY_SUCCESS: Final = 200
 _COUNT_MAX: Final = (1 << 32) - 1
 
 
@@ -122,6 +125,15 @@ def add_receipt(properties: bytes, client: Client, queue_number: int, position: 
     receipt = b"%x-%x-%x:%d" % (queue_number, position, row.published_ms ^ term_id, row.delivery.acquired_count)
     before, after = split_around_header(properties, _RECEIPT_NAME, b"S" + len(receipt).to_bytes(4), len(receipt))
     return before + receipt + after
+
+
+def encode_notice(client: Client, channel: int, notice: CancelledLeases) -> bytes:
+    """Encode a notice of cancelled jobs. It names each by the start of its receipt."""
+    number, chunks = client.machine().queue_number(notice.queue), list[bytes | memoryview]()
+    body = {"by": notice.by, "terminate": notice.terminate, "messages": [f"{number:x}-{each:x}" for each in notice.ids]}
+    method = encode_method(methods.BasicReturn(_REPLY_SUCCESS, "", CANCELS_QUEUE, ""))
+    append_message(chunks, channel, method, NO_PROPERTIES, json.dumps(body).encode(), client.wire.frame_bytes_max)
+    return b"".join(chunks)
 
 
 @lru_cache(maxsize=1024)

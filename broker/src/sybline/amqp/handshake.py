@@ -8,6 +8,7 @@ from sybline.amqp.context import AmqpContext, Client
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import (
     CALLS_CAPABILITY,
+    CANCELS_CAPABILITY,
     JOB_HISTORY_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
     JOBS_CAPABILITY,
@@ -49,6 +50,7 @@ _CAPABILITIES: Final = (
     SLOTS_CAPABILITY,
     JOB_LIMITS_CAPABILITY,
     RESUME_CAPABILITY,
+    CANCELS_CAPABILITY,
     LATE_ACKS_CAPABILITY,
     ORIGIN_HEADER,
     KEY_EXPIRY_CAPABILITY,

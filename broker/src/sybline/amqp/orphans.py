@@ -18,6 +18,7 @@ from sybline.service.orphans import ClaimedOrphan, OrphanClaims
 from sybline.service.validation import check_queue_name
 
 _REPLY_SUCCESS: Final = 200
+_CANCELLED_AT_ONCE: Final = 50
 log = structlog.get_logger(__name__)
 
 
@@ -27,7 +28,9 @@ class OrphanPolls:
     def __init__(self, client: Client, channel: int, consumers: ChannelConsumers) -> None:
         self._client, self._channel, self._consumers = client, channel, consumers
         self._claims = OrphanClaims(client.context.api_context, client.context.gate, client.context.bodies)
-        self._done: dict[int, tuple[str, bool]] = {}  # By id: the queue, and whether the result is stored.
+        self._done: dict[tuple[str, bool], set[int]] = {}  # The ids, by queue and by whether their results are stored.
+        self._open: set[int] = set()  # The ids of the last claim that the worker has not ended yet.
+        self._has_failed = False  # It has released one of them, so the next would fail too.
         self._is_busy = False
 
     def poll(self, method: methods.QueueDeclare) -> None:
@@ -37,8 +40,13 @@ class OrphanPolls:
             if not (isinstance(queue, str) and isinstance(position, int) and position > 0):
                 raise precondition_failed(f"{ORPHANS_QUEUE} takes no arguments, or queue, a name, and done, an id")
             check_queue_name(queue, field="queue")
-            if self._client.machine().has_orphan(self._client.login.queue_key(queue), position):
-                self._done[int(position)] = queue, not method.arguments.get("released")
+            machine, key = self._client.machine(), self._client.login.queue_key(queue)
+            if machine.has_orphan(key, position) or machine.has_cancelled_orphan(key, position):
+                self._done.setdefault((queue, not method.arguments.get("released")), set()).add(int(position))
+            self._open.discard(position)
+            self._has_failed |= bool(method.arguments.get("released"))
+        else:
+            self._open, self._has_failed = set(), False
         if not self._is_busy:
             self._is_busy = True
             self._client.spawn(self._serve())
@@ -50,13 +58,15 @@ class OrphanPolls:
             await self._client.wire.writable.wait()
             call = self._client.new_call()
             while self._done:
-                position, (queue, is_stored) = self._done.popitem()
-                await self._claims.finish(call, queue, position, is_stored=is_stored)
-                if not (is_stored or self._done):  # The next one would fail too.
-                    return
+                (queue, is_stored), positions = self._done.popitem()
+                await self._claims.finish(call, queue, positions, is_stored=is_stored)
+            if self._open or self._has_failed:
+                return
             queues = [each.consumer.queue for each in self._consumers.active.values()]
-            if (orphan := await self._claims.claim(call, queues)) is not None and not self._consumers.is_stopped:
-                self._send(orphan)
+            for orphan in await self._claims.claim(call, queues, _CANCELLED_AT_ONCE):
+                if not self._consumers.is_stopped:
+                    self._open.add(orphan.position)
+                    self._send(orphan)
         except FAILURES as failure:  # Closing the channel would repeat its running jobs. A later poll tries again.
             log.warning("orphan_poll_failed", error=str(failure))
         finally:

@@ -68,6 +68,9 @@ class ChannelResumption:
             return
         for holder, queue in client.machine().leases_of_connection(former.consumer):
             await self._resume(holder, queue)
+        for notice in client.context.gate.consumers.notices:
+            if notice.connection == former.consumer:
+                self._consumers.send_notice(notice)
         for key in client.machine().queues_of_connection(former.consumer):
             await take_over_queue(client, key, former.consumer)
         # This fences the connection, which could otherwise lease further messages that never arrive.

@@ -40,6 +40,10 @@ RESUME_CAPABILITY: Final = "sybline.resume"
 RESUME_QUEUE: Final = "amq.sybline.resume"
 # The member knows the argument `acked` of that name: the receipts of jobs that have succeeded without a lease.
 LATE_ACKS_CAPABILITY: Final = "sybline.late-acks"
+CANCELS_CAPABILITY: Final = "sybline.cancels"  # The member knows the next name.
+# Declaring it asks for notices of a channel's cancelled jobs, each a basic.return from this exchange. The argument
+# `cannot_stop` says why the worker cannot stop a running job, and is empty if it can.
+CANCELS_QUEUE: Final = "amq.sybline.cancels"
 RECEIPT_HEADER: Final = "x-sybline-receipt"  # Of a resumable delivery: `MESSAGE:DELIVERIES`, where MESSAGE is opaque.
 CALLS_CAPABILITY: Final = "sybline.calls"  # The member knows the next name.
 # A publish to it is a protobuf request of the API. Its routing key is the method, a colon and any text. A basic.return

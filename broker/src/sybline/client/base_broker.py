@@ -449,7 +449,7 @@ class BaseBroker(ExchangeMethods, JobMethods, ResultMethods):
         return int(response.purged)
 
     async def cancel(self, queue: str, *, unique_key: str, timeout: float | None = None) -> int:
-        """Delete the waiting messages that take a unique key, and return how many. With 0, the job may have started.
+        """Cancel the waiting jobs that take a unique key, and return how many. With 0, the job may have started.
 
         Args:
             queue: The name of the queue.

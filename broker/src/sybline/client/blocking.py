@@ -353,6 +353,7 @@ class BlockingBroker:
     count_jobs_by = _make_blocking(BaseBroker.count_jobs_by)
     redrive_jobs = _make_blocking(BaseBroker.redrive_jobs)
     delete_jobs = _make_blocking(BaseBroker.delete_jobs)
+    cancel_jobs = _make_blocking(BaseBroker.cancel_jobs)
     job_info = _make_blocking(BaseBroker.job_info)
     job_history = _make_blocking(BaseBroker.job_history)
     store_result = _make_blocking(BaseBroker.store_result)

@@ -22,6 +22,7 @@ from sybline.delivery.rows import Rows
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
 from sybline.jobs.endings import Ending
+from sybline.state_machine.cancelling.tables import CancelledLeases
 from sybline.state_machine.commands import (
     Ack,
     Caller,
@@ -105,6 +106,8 @@ class Consumer:
     is_named = False  # It reads a stream under a name.
     may_resume = False  # Its client is expected to continue it on another RPC.
     is_resumable = False  # Its worker may ack its messages through another member, which then counts them (T-16).
+    # Why its worker cannot stop a running job, or "" if it can. With None, it gets no notice of cancelled jobs.
+    cannot_stop: str | None = None
     adopted: Sequence[Delivery] = ()  # The leases that it has taken over.
     lease_starts_ms: Mapping[int, int] = NO_STARTS  # When those began, by message id, if they are delivered again.
 
@@ -134,6 +137,7 @@ class Consumer:
         self._is_leasing = not self.is_poller
         self.kept: list[PositionRange] | None = None  # What it has taken over, if it has resumed (T-12).
         self.is_withheld = False  # It gets no leases for now, because a member waits for its worker to become idle.
+        self.cancelled: list[CancelledLeases] = []  # The notices that the adapter has not taken yet.
         # Credit and leases:
         self.credit = 0  # Includes the credit that lease commands in flight have reserved.
         self.credit_bytes: int | None = None  # None means no limit.
@@ -356,6 +360,12 @@ class Consumer:
             return True
         self.drain()
         return False
+
+    def notify_cancelled(self, notice: CancelledLeases) -> None:
+        """Have the adapter pass a notice on, if the worker understands it."""
+        if self.cannot_stop is not None:
+            self.cancelled.append(notice)
+            self._on_change()
 
     # --- acks and nacks ---
     def note_ack_error(self, position: int, error: str) -> None:

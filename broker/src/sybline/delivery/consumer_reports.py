@@ -54,6 +54,7 @@ class ConsumerInfo(Struct, array_like=True):
     timeout_ms: int = 0  # Its consumer timeout, or 0 if it has none.
     client_name: str = ""  # The name that a gRPC client has given itself. That of a connection is in the state.
     login: bytes = b""  # The session of its client. Members before 0.12.0 do not report it.
+    cannot_stop: str | None = None  # See `Consumer`.
 
     @property
     def adds_to_consumer_count(self) -> bool:

@@ -5,7 +5,7 @@ so one small command renews them all.
 """
 
 import asyncio
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -26,6 +26,7 @@ from sybline.delivery.vhost_counts import VhostResourceCounts
 from sybline.errors import Overloaded
 from sybline.queue_options.advice import is_near_timeout
 from sybline.replication.interface import ReplicatedLog
+from sybline.state_machine.cancelling.tables import CancelledLeases
 from sybline.state_machine.commands import (
     Caller,
     CloseSession,
@@ -42,6 +43,7 @@ from sybline.state_machine.replies import Done, Leased, Reason, Rejected
 from sybline.state_machine.vhosts.names import QueueKey
 
 RENEW_S: Final = 4.0
+_NOTICES_MAX: Final = 1_000
 
 
 class Consumers:
@@ -62,6 +64,8 @@ class Consumers:
         self._suspended: dict[bytes, float] = {}  # When each consumer closed whose leases wait for its client (T-12).
         self._slots: WeakValueDictionary[tuple[str, str], SharedCredit] = WeakValueDictionary()
         self.resumes = 0
+        # The latest notices for the consumers of all members, whose workers may resume here without having got them.
+        self.notices: deque[CancelledLeases] = deque(maxlen=_NOTICES_MAX)
         self._timer: asyncio.TimerHandle | None = None
         self._had_leader = True  # at the last renewal
 
@@ -123,6 +127,13 @@ class Consumers:
             self._multiplexer.jobs.on_resume(consumer.key, former, consumer.holder.consumer)
             undo.pop_all()
         return None
+
+    def on_cancelled(self, notice: CancelledLeases) -> None:
+        """End the runs of cancelled jobs, and notify their consumer if it is on this member."""
+        self.notices.append(notice)
+        self._multiplexer.jobs.forget_runs(notice.queue, notice.holder, notice.ids)
+        if (consumer := self._open.get(notice.holder)) is not None:
+            consumer.notify_cancelled(notice)
 
     def join_slots(self, consumer: Consumer, name: str) -> SharedCredit:
         """Have a consumer share its credit with those of its user that give the same name (T-14)."""

@@ -19,6 +19,7 @@ from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.job_recorder import JobRecorder
 from sybline.delivery.job_records import Copy, RetryRecord, RunOutcome, RunRecord
 from sybline.delivery.rows import Row, Rows, split_rows
+from sybline.jobs.cancelling import describe_canceller
 from sybline.replication.calls.codec import decode_header
 from sybline.replication.interface import ReplicatedLog
 from sybline.state_machine.commands import (
@@ -37,6 +38,7 @@ from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnque
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.telemetry.job_counts import (
     ACKED,
+    CANCELLED,
     FAILED,
     REPUBLISHED,
     REQUEUED,
@@ -270,6 +272,24 @@ class JobCounter:
         """Let the runs of a consumer's earlier session continue."""
         if (runs := self.running.pop((queue, former), None)) is not None:
             self.running.setdefault((queue, holder), {}).update(runs)
+
+    # --- cancelled jobs ---
+    def forget_runs(self, queue: QueueKey, holder: bytes, ids: Iterable[int]) -> None:
+        """Drop the runs of cancelled jobs. The member that has cancelled them counts and records them."""
+        runs = self.running.get((queue, holder), {})
+        self._runs -= sum([runs.pop(each, None) is not None for each in ids])
+
+    def on_cancelled(self, queue: QueueKey, record: RunRecord, by: str) -> None:
+        """Count and record a cancelled job, which may never have started."""
+        if (counted := self._machine().counted_queue(queue)) is None:
+            return
+        if counted.has_figures:
+            jobs = self._open_queue(queue, counted.number)
+            (jobs.names.get(record.job) or self._add_name(jobs, record.job)).totals[CANCELLED] += 1
+        if counted.history:
+            record.outcome, record.error, record.ended_ms = "cancelled", describe_canceller(by), self.recorder.now_ms()
+            record.started_ms = min(record.started_ms or record.ended_ms, record.ended_ms)
+            self.recorder.add(counted.history, record)
 
     # --- the job history ---
     def _expect_records(self, queue: QueueKey, holder: bytes, history: int) -> str:

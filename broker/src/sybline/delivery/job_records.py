@@ -7,7 +7,7 @@ from typing import Final, Literal, TypeAlias, get_args
 
 from msgspec import Raw, Struct, msgpack
 
-RunOutcome: TypeAlias = Literal["done", "retried", "failed", "unknown"]
+RunOutcome: TypeAlias = Literal["done", "retried", "failed", "unknown", "cancelled"]
 OUTCOMES: Final = get_args(RunOutcome)
 # Orders the messages of one job: its framework's retries, and how long it has waited for a worker that knows its name.
 Copy: TypeAlias = tuple[int, int]

@@ -81,6 +81,7 @@ _REQUIRED: Final = {
     "sybline.v1.PurgeMatchingRequest": "name",
     "sybline.v1.RunMatchingRequest": "name",
     "sybline.v1.RescheduleMessagesRequest": "name ids delay_ms",
+    "sybline.v1.CancelMatchingRequest": "name filter",
     "sybline.v1.CancelByKeyRequest": "name unique_key",
     "sybline.v1.ClaimOrphanRequest": "name",
     "sybline.v1.StoreResultsRequest": "results",
@@ -120,6 +121,8 @@ _REQUIRED: Final = {
 # Examples for required fields, keyed by field name or by `Message.field`. Destructive calls have no examples, because a
 # reader might send one unchanged.
 _EXAMPLES: Final[Mapping[str, Any]] = {
+    "results": [{"queue": "orders", "key": "job-7", "value": "b2s="}],
+    "keys": ["job-7"],
     "schedule": "nightly",
     "fingerprint": "5f1c0e9a7b3d2c48",
     "reader": "billing",

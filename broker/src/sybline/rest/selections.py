@@ -13,7 +13,8 @@ _REDRIVE: Final = "sybline.v1.RedriveMessagesRequest"
 _END_SESSIONS: Final = "sybline.v1.EndSessionsRequest"
 _PURGE_MATCHING: Final = "sybline.v1.PurgeMatchingRequest"
 _RUN_MATCHING: Final = "sybline.v1.RunMatchingRequest"
-_CHANGES_BY_FILTER: Final = (_RUN_MATCHING, _PURGE_MATCHING, "sybline.v1.RedriveMatchingRequest")
+_CHANGES_WITH_COUNT: Final = (_RUN_MATCHING, _PURGE_MATCHING, "sybline.v1.CancelMatchingRequest")
+_CHANGES_BY_FILTER: Final = (*_CHANGES_WITH_COUNT, "sybline.v1.RedriveMatchingRequest")
 _REDRIVE_SELECTORS: Final = ("ids", "count", "reason")
 
 
@@ -25,7 +26,7 @@ def reject_empty_selection(message: str, given: dict[str, Any]) -> None:
     """
     if message == _END_SESSIONS and "id" in given and not given["id"]:
         raise invalid("id", "id is empty; leave it out to end all sessions of the user")
-    if message in (_PURGE_MATCHING, _RUN_MATCHING) and given.get("count", 0) is None:
+    if message in _CHANGES_WITH_COUNT and given.get("count", 0) is None:
         raise invalid("count", "count is null; leave it out to select all that match")
     if message in _CHANGES_BY_FILTER and isinstance(conditions := given.get("filter"), dict):
         for name, value in conditions.items():

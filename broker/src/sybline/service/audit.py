@@ -14,7 +14,7 @@ from sybline.queue_options import QueueOptions
 from sybline.service.call import Call
 from sybline.state_machine import commands
 from sybline.state_machine.declared.stored_options import QueueFeatures
-from sybline.state_machine.replies import AnyReply, Moved, Rejected
+from sybline.state_machine.replies import AnyReply, JobsCancelled, Moved, Rejected
 from sybline.state_machine.vhosts import change_batches
 
 log = structlog.get_logger(__name__)
@@ -33,6 +33,7 @@ _AUDITED: Final = frozenset(
         commands.Purge,
         commands.FreeKey,
         commands.CancelByKey,
+        commands.CancelJobs,
         commands.RunNow,
         commands.Reschedule,
         commands.Redrive,
@@ -127,7 +128,7 @@ def audit_change(
     if type(command) not in _AUDITED:
         return
     changed = {name: value for name in _LOGGED_FIELDS if (value := getattr(command, name, None))}
-    changed |= _describe_queue(command)
+    changed |= _describe_queue(command) | _describe_jobs(command, reply, scan)
     if isinstance(
         command, commands.Purge | commands.Redrive | commands.RunNow | commands.Reschedule | commands.CancelByKey
     ):
@@ -157,6 +158,13 @@ def audit_change(
 def _describe_messages(reply: AnyReply, scan: ScanAudit) -> dict[str, object]:
     count = reply.count - scan.counted_before if isinstance(reply, Moved) else 0
     return {"filter": scan.filter, "count": count} if scan.filter else {"count": count}
+
+
+def _describe_jobs(command: commands.AnyCommand, reply: AnyReply, scan: ScanAudit | None) -> dict[str, object]:
+    if not isinstance(command, commands.CancelJobs):
+        return {}
+    count, queues = len(reply.numbers) if isinstance(reply, JobsCancelled) else 0, {each.queue for each in command.jobs}
+    return {"queues": sorted(queues), "count": count, "terminate": command.terminate, "filter": scan and scan.filter}
 
 
 def _describe_queue(command: commands.AnyCommand) -> dict[str, object]:

@@ -183,6 +183,7 @@ class ConsumerDirectory:
         if (stream := self._streams.get(key)) is None:
             return self._pollers[key].info
         stream.info.prefetch, stream.info.timeout_ms = stream.prefetch(), stream.consumer.timeout_ms
+        stream.info.cannot_stop = stream.consumer.cannot_stop
         if stream.meter is not None:
             stream.info.rate = stream.meter.rate(self._clock.monotonic_s())
         return stream.info
@@ -358,6 +359,17 @@ class ConsumerDirectory:
             return names
         reported = await self._fetch_consumers_from_leader(call, queue)
         return names | {each: names[each] or reported[each].client_name for each in names.keys() & reported.keys()}
+
+    async def ask_why_not_stopped(self, call: Call, queue: QueueKey) -> dict[bytes, str]:
+        """Return why each consumer that has said so cannot stop a running job, or "" if it can.
+
+        Raises:
+            NoLeader: No leader responded in time.
+        """
+        known = await self._fetch_consumers_from_leader(call, queue)
+        reasons = {holder: each.cannot_stop for holder, each in known.items()}
+        reasons |= {key[1]: each.consumer.cannot_stop for key, each in self._streams.items() if key[0] == queue}
+        return {holder: each for holder, each in reasons.items() if each is not None}
 
     async def list_consumers(self, call: Call, queue: QueueKey) -> list[pb.Consumer]:
         """Return up to LISTED_MAX consumers of a queue, those with the oldest unacked messages first.

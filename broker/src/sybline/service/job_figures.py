@@ -20,7 +20,7 @@ from sybline.service.activity import ActivityDirectory
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.state_machine.vhosts.names import QueueKey
-from sybline.telemetry.job_counts import MINUTE_MS, WINDOW_MINUTES, Minute
+from sybline.telemetry.job_counts import MINUTE_MS, TOTALS, WINDOW_MINUTES, Minute
 
 _TICK_S: Final = 0.5
 _WINDOW_S: Final = WINDOW_MINUTES * 60
@@ -166,7 +166,7 @@ class JobFigures:
             for queue in body.queues.keys() & queues:
                 counted_s[queue] = max(body.queues[queue], counted_s.get(queue, 0))
             for number, job in enumerate((each for each in body.jobs if each.queue in queues), 1):
-                _add_job(sums.setdefault((job.queue, job.name), JobSums([0] * len(job.totals), {})), job, with_minutes)
+                _add_job(sums.setdefault((job.queue, job.name), JobSums([0] * TOTALS, {})), job, with_minutes)
                 if number % _JOBS_PER_TURN == 0:
                     await asyncio.sleep(0)
         used = [each for each in queues if self._machine().has_delivered(each)]
@@ -189,7 +189,7 @@ def _key(member: int, *page: int) -> bytes:
 
 
 def _add_job(sums: JobSums, job: _ReportedJob, with_minutes: bool) -> None:
-    sums.totals[:] = map(add, sums.totals, job.totals)
+    sums.totals[: len(job.totals)] = map(add, sums.totals, job.totals)
     for minute in job.minutes if with_minutes else ():
         known = sums.minutes.get(minute.number)
         sums.minutes[minute.number] = (

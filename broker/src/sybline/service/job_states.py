@@ -57,11 +57,11 @@ def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple
     if command and is_typable:
         return format_command(*command.split(), job_id), advice
     delete = (
-        f"give `sybline jobs cancel` the flags --state running --job-id {format_command(job_id)}"
+        f"give `sybline jobs cancel` the flag --job-id {format_command(job_id)}"
         if is_typable
         else f"give `sybline queues purge` the flags --id {message_id} --unacked"
     )
-    again = f"Its jobs then start again elsewhere. To prevent that for this one, first delete it: {delete}."
+    again = f"Its jobs then start again elsewhere. To prevent that for this one, first cancel it: {delete}."
     if found := find_process(worker):
         pid, host = found
         return format_command("kill", "-KILL", pid), f"Run this on {host}. It stops the whole worker. {again}"

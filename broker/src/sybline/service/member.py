@@ -3,6 +3,7 @@
 from sybline.delivery.bodies import BodyReader
 from sybline.service.accounts import AccountOperations
 from sybline.service.activity import ActivityDirectory
+from sybline.service.cancelling import Cancelling
 from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
@@ -35,6 +36,7 @@ class MemberServices:
         self.history_merger = HistoryMerger(api_context.log, self.scanner)
         self.directory = ConsumerDirectory(api_context)
         self.gate.multiplexer.jobs.name_worker = self.directory.client_name
+        self.cancelling = Cancelling(api_context, self.gate, self.scanner, self.directory)
         self.activity = ActivityDirectory(api_context, self.gate.multiplexer.traffic)
         self.job_figures = JobFigures(api_context, self.gate.multiplexer.jobs, self.activity)
         self.long_calls = LongLivedCalls(api_context.machine, api_context.room)

@@ -271,7 +271,7 @@ class Scan:
     async def _read(self, messages: list[ScannedMessage]) -> AsyncIterator[list[tuple[ScannedMessage, MessageContent]]]:
         """Yield messages with their contents, in the order of the log. Those that have left may be missing."""
         by_id = {each.id: each for each in messages}
-        for number, deliveries in enumerate(_plan_reads(messages)):
+        for number, deliveries in enumerate(plan_reads(messages)):
             if number:
                 await self._scanner.wait_for_turn()
             async for read in self._scanner.bodies.read(self.key, deliveries, within_s=self._call.remaining_s()):
@@ -341,7 +341,7 @@ def _contents(row: Row) -> list[tuple[int, MessageContent]]:
     ]
 
 
-def _plan_reads(messages: Sequence[ScannedMessage]) -> Iterator[list[Delivery]]:
+def plan_reads(messages: Sequence[ScannedMessage]) -> Iterator[list[Delivery]]:
     """Join messages into ranges in the order of the log, and split those into reads of bounded memory.
 
     A read keeps the log entries of its messages in memory. The number of a message in its entry shows how large that is

@@ -41,6 +41,8 @@ def check_invariants(state: State) -> None:
         _check_moved_messages(queue)
         _check_dead_letter_links(state, queue)
         side_tables.check_invariants(queue)
+    for cancellations in state.cancellations.values():
+        cancellations.check_invariants()
     for vhost in state.vhosts.values():
         _check_vhost(state, vhost)
         _check_routing(vhost)

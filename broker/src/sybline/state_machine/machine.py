@@ -12,6 +12,10 @@ from typing import Any, get_args
 from sybline.state_machine import batches, commands, versions
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, lease_sessions, login, permission_admin, restore
+from sybline.state_machine.cancelling.arrivals import check_arrivals
+from sybline.state_machine.cancelling.orphans import bodies_between, decide_claim_cancelled
+from sybline.state_machine.cancelling.reads import CancellationReads
+from sybline.state_machine.cancelling.rules import decide_cancel_jobs
 from sybline.state_machine.checkpoints import checkpoint
 from sybline.state_machine.checkpoints.pages import Capture, PageReader, ReadPage
 from sybline.state_machine.checkpoints.slices import Cursor, StateSlice, read_slice
@@ -166,6 +170,8 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.DeclareQueue: queues.decide_declare_queue,
     commands.DeleteQueue: queues.decide_delete_queue,
     commands.CancelByKey: waiting_jobs.decide_cancel_by_key,
+    commands.CancelJobs: decide_cancel_jobs,
+    commands.ClaimCancelled: decide_claim_cancelled,
     commands.FreeKey: waiting_jobs.decide_free_key,
     commands.ClaimOrphan: orphans.decide_claim_orphan,
     commands.FreeLeasedKey: waiting_jobs.decide_free_leased_key,
@@ -258,6 +264,7 @@ class StateMachine(
     WaitReads,
     StreamReads,
     ScanReads,
+    CancellationReads,
     results.ResultReads,
     suspension.ExpiryReads,
 ):
@@ -283,6 +290,8 @@ class StateMachine(
             if first is not None:
                 return first
         reply = batches.append_unbatched(state, meta, command) or _execute(state, meta, command)
+        if state.cancellations:
+            check_arrivals(state, command, reply)
         if state.overflowed:
             dead_letters.dead_letter_overflow(state, batches.count_published(command))
         if is_numbered:
@@ -330,7 +339,8 @@ class StateMachine(
         """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""
         if number == lost_messages.RESULTS_NUMBER:
             positions = [row.position for row in self._state.results.values_between(*bodies)]
-            return MessagesInLog([(each, each + 1) for each in positions], [])
+            cancelled = [(first, first + count) for first, count, _ in bodies_between(self._state, *bodies)]
+            return MessagesInLog([(each, each + 1) for each in positions] + cancelled, [])
         if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
             return MessagesInLog([], [])
         offsets = [] if queue.history is None else lost_messages.stream_offsets_in_log_range(queue.history, bodies)

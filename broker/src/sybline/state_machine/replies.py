@@ -7,7 +7,7 @@ changing the state.
 from enum import StrEnum
 from typing import TypeAlias
 
-from sybline.state_machine.versions import NUMBERED_PUBLISHES, RESULTS, Stored
+from sybline.state_machine.versions import CANCELLED_JOBS, NUMBERED_PUBLISHES, RESULTS, Stored
 
 
 class Reason(StrEnum):
@@ -200,6 +200,14 @@ class Moved(Reply, frozen=True, tag=5):
     count: int
 
 
+class JobsCancelled(Reply, frozen=True, tag=21):
+    """The reply to CancelJobs."""
+
+    numbers: tuple[int, ...]  # Of the command's jobs that it has removed.
+    holders: tuple[tuple[int, bytes], ...]  # The number and the consumer of those that were leased.
+    since = CANCELLED_JOBS
+
+
 class SessionOpened(Reply, frozen=True, tag=6):
     consumer: bytes
     expires_ms: int  # log time
@@ -230,6 +238,7 @@ AnyReply: TypeAlias = (
     | Leased
     | AckResult
     | Moved
+    | JobsCancelled
     | SessionOpened
     | ResultsStored
     | Replies

@@ -14,6 +14,7 @@ from sybline.state_machine import versions
 from sybline.state_machine.accounts.accounts import Accounts
 from sybline.state_machine.accounts.outside import Revocations
 from sybline.state_machine.accounts.sessions import Sessions
+from sybline.state_machine.cancelling.tables import Cancellations, CancelledArrival, CancelledLeases
 from sybline.state_machine.commands import Caller
 from sybline.state_machine.declared.declared_queue import Declared
 from sybline.state_machine.dedup.idempotency import IdempotencyKeys
@@ -41,6 +42,7 @@ from sybline.state_machine.vhosts.vhost import Vhost
 
 _STALE_DUES: Final = 1024
 _PERMITTED_MAX: Final = 1024
+_CANCEL_EVENTS_MAX: Final = 10_000  # A member takes them after each batch of entries.
 _CHANGED_RESULTS_MAX: Final = 4096
 
 
@@ -93,6 +95,9 @@ class State:
         "buckets_swept_ms",
         "busy_vhosts",
         "calendar",
+        "cancellations",
+        "cancelled_arrivals",
+        "cancelled_leases",
         "changed_results",
         "connection_queues",
         "corrections",
@@ -170,11 +175,12 @@ class State:
         self.ownership = Ownership()
         self.idempotency = IdempotencyKeys()
         self.producers = Producers()
+        self.cancellations: dict[int, Cancellations] = {}  # By virtual host, for those that have any.
         self.retries = RecentOutcomes()
         self.requests = ReplyCache()
         self.results = ResultTable()
-        self.deleted_messages = 0  # messages that were deleted together with their queues
-        self.internal_errors = 0  # commands that failed while deciding (C-9)
+        # The messages that were deleted together with their queues, and the commands that failed while deciding (C-9).
+        self.deleted_messages = self.internal_errors = 0
         self.corrections = Corrections()
         self.losses = Losses()
         self.deleted_queues = DeletedQueues()
@@ -185,6 +191,8 @@ class State:
         self.watchers: list[dict[QueueKey, None]] = []  # Likewise local; see `StateMachine.watch_queues`.
         self.changed_results: list[bytes] | None = None  # Likewise local; see `note_result_change`.
         self.table_rejections = Counter[TableShare]()  # Likewise local, for the metrics.
+        self.cancelled_leases: deque[CancelledLeases] = deque(maxlen=_CANCEL_EVENTS_MAX)  # These two are local too.
+        self.cancelled_arrivals: deque[CancelledArrival] = deque(maxlen=_CANCEL_EVENTS_MAX)
         self.subscribing: dict[bytes, int] = {}  # When the subscriptions of each member process end (T-9).
         # Computed from the above:
         self.spare_bytes: int | None = None  # Of the smallest member; see `table_shares.py`.
@@ -363,6 +371,11 @@ class State:
         del queues[queue.number]
         if not queues:
             del self.holders[consumer]
+
+    def drop_cancelled_orphans(self, queue: Queue) -> None:
+        """Stop keeping the bodies of a queue's cancelled jobs for its workers."""
+        if (table := self.cancellations.get(queue.vhost)) is not None:
+            table.orphans.pop(queue.name, None)
 
     def count_copies(self, vhost: int, copies: int) -> None:
         """Note how many more messages the queues of a publish have counted than it had."""

@@ -39,18 +39,28 @@ class TableShare(NamedTuple):
 
 # These numbers are rules of the state machine.
 IDEMPOTENCY_KEYS: Final = TableShare("idempotency keys", 52, 180_000, 7, lambda: limits.IDEMPOTENCY_KEYS_MAX)
-TIMED_UNIQUE_KEYS: Final = TableShare("timed unique keys", 60, 100_000, 14)
+TIMED_UNIQUE_KEYS: Final = TableShare("timed unique keys", 60, 100_000, 10)
 REMEMBERED_ACKS: Final = TableShare("remembered acks", 45, 30_000, 3)
 PRODUCERS: Final = TableShare("producers", 95, 100_000, 0, lambda: limits.PRODUCERS_MAX)
 CACHED_REPLIES: Final = TableShare("cached replies", 120, 10_000, 1)
 SESSIONS: Final = TableShare("sessions", 1_000, 8_000, 15, lambda: limits.SESSIONS_MAX)
 ENDED_SESSIONS: Final = TableShare("ended sessions", 370, 3_000, 3, lambda: limits.ENDED_SESSIONS_MAX)
-GROUP_RATES: Final = TableShare("group rate states", 400, 5_000, 6)
+GROUP_RATES: Final = TableShare("group rate states", 400, 5_000, 4)
 SCHEDULES: Final = TableShare("schedules", 600, 2_500, 5, lambda: limits.SCHEDULES_MAX)
 DELETED_RANGES: Final = TableShare("deleted unacked ranges", 130, 2_000, 1)
+CANCELLATIONS: Final = TableShare("cancellations", 50, 14_000, 6)
 ORPHANS: Final = TableShare("orphans", 250, 2_000, 1)
 
-REJECTING: Final = (IDEMPOTENCY_KEYS, TIMED_UNIQUE_KEYS, PRODUCERS, SESSIONS, ENDED_SESSIONS, GROUP_RATES, SCHEDULES)
+REJECTING: Final = (
+    IDEMPOTENCY_KEYS,
+    TIMED_UNIQUE_KEYS,
+    PRODUCERS,
+    SESSIONS,
+    ENDED_SESSIONS,
+    GROUP_RATES,
+    SCHEDULES,
+    CANCELLATIONS,
+)
 # The tables of which each queue has a part, with the size of that part.
 OF_QUEUES: Final[Mapping[TableShare, Callable[[Queue], int]]] = {
     TIMED_UNIQUE_KEYS: lambda queue: 0 if queue.unique is None else queue.unique.timed_count,

@@ -22,10 +22,11 @@ ACKED, REPUBLISHED, REQUEUED, FAILED, UNKNOWN = range(5)
 # Each histogram has the count of each bucket, and then the sum of each. The sums make the percentiles more exact.
 WAIT: Final = 5
 RUN: Final = WAIT + 2 * BUCKETS
-# The sums of squares come last. Their units keep them within 64 bits.
+# The sums of squares follow. Their units keep them within 64 bits.
 _SQUARES: Final = {WAIT: RUN + 2 * BUCKETS, RUN: RUN + 3 * BUCKETS}
 _SQUARE_UNITS: Final = (*(max(1, each // 1_000) ** 2 for each in BOUNDS_MS), (10 * MINUTE_MS) ** 2)
-_TOTALS: Final = RUN + 4 * BUCKETS
+CANCELLED: Final = RUN + 4 * BUCKETS  # Members of 0.11.0 do not report it.
+TOTALS: Final = CANCELLED + 1
 
 
 class Minute(NamedTuple):
@@ -53,8 +54,8 @@ class JobCounts:
     __slots__ = ("_before_hour", "_before_minute", "_minutes", "totals")
 
     def __init__(self) -> None:
-        self.totals = [0] * _TOTALS
-        self._before_minute = self._before_hour = [0] * _TOTALS
+        self.totals = [0] * TOTALS
+        self._before_minute = self._before_hour = [0] * TOTALS
         self._minutes: deque[tuple[int, bytes, bytes]] = deque()  # Each with its `Minute` and its totals, encoded.
 
     @property

@@ -31,6 +31,7 @@ _REPUBLISHED: Final = Family(
     "counter",
     "Retries that a framework has published through this member. Each also acks a run that did not succeed.",
 )
+_CANCELLED: Final = Family("sybline_jobs_cancelled_total", "counter", "Jobs that were cancelled through this member.")
 _WAIT: Final = Family("sybline_job_wait_seconds", "histogram", "Time from when a job was due to its first delivery.")
 _RUN: Final = Family("sybline_job_run_seconds", "histogram", "Time from the delivery of a job to its ack or nack.")
 _HISTORY: Final = Family("sybline_job_history_bytes", "gauge", "Size of the queue's job history, if it has one.")
@@ -60,6 +61,7 @@ def render_job_metrics(jobs: Iterable[CountedJob], vhosts: Mapping[int, str]) ->
         (
             render_family(_RUNS, runs),
             render_family(_REPUBLISHED, ((labels, totals[job_counts.REPUBLISHED]) for labels, totals in rows)),
+            render_family(_CANCELLED, ((labels, totals[job_counts.CANCELLED]) for labels, totals in rows)),
             render_histograms(_WAIT, ((labels, _histogram(totals, job_counts.WAIT)) for labels, totals in rows)),
             render_histograms(_RUN, ((labels, _histogram(totals, job_counts.RUN)) for labels, totals in rows)),
         )

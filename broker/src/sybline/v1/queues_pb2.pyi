@@ -1013,6 +1013,56 @@ class RunMatchingResponse(_message.Message):
     progress: ScanProgress
     def __init__(self, released: _Optional[int] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
 
+class CancelJobsRequest(_message.Message):
+    __slots__ = ("job_ids", "stamps", "terminate")
+    JOB_IDS_FIELD_NUMBER: _ClassVar[int]
+    STAMPS_FIELD_NUMBER: _ClassVar[int]
+    TERMINATE_FIELD_NUMBER: _ClassVar[int]
+    job_ids: _containers.RepeatedScalarFieldContainer[str]
+    stamps: _containers.RepeatedScalarFieldContainer[str]
+    terminate: bool
+    def __init__(self, job_ids: _Optional[_Iterable[str]] = ..., stamps: _Optional[_Iterable[str]] = ..., terminate: _Optional[bool] = ...) -> None: ...
+
+class CancelJobsResponse(_message.Message):
+    __slots__ = ("cancelled", "running", "stopped", "not_stopped")
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    RUNNING_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
+    NOT_STOPPED_FIELD_NUMBER: _ClassVar[int]
+    cancelled: int
+    running: int
+    stopped: int
+    not_stopped: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cancelled: _Optional[int] = ..., running: _Optional[int] = ..., stopped: _Optional[int] = ..., not_stopped: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class CancelMatchingRequest(_message.Message):
+    __slots__ = ("name", "filter", "cursor", "count", "terminate")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    TERMINATE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    filter: MessageFilter
+    cursor: str
+    count: int
+    terminate: bool
+    def __init__(self, name: _Optional[str] = ..., filter: _Optional[_Union[MessageFilter, _Mapping]] = ..., cursor: _Optional[str] = ..., count: _Optional[int] = ..., terminate: _Optional[bool] = ...) -> None: ...
+
+class CancelMatchingResponse(_message.Message):
+    __slots__ = ("cancelled", "running", "stopped", "not_stopped", "progress")
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    RUNNING_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_FIELD_NUMBER: _ClassVar[int]
+    NOT_STOPPED_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    cancelled: int
+    running: int
+    stopped: int
+    not_stopped: _containers.RepeatedScalarFieldContainer[str]
+    progress: ScanProgress
+    def __init__(self, cancelled: _Optional[int] = ..., running: _Optional[int] = ..., stopped: _Optional[int] = ..., not_stopped: _Optional[_Iterable[str]] = ..., progress: _Optional[_Union[ScanProgress, _Mapping]] = ...) -> None: ...
+
 class CancelByKeyRequest(_message.Message):
     __slots__ = ("name", "unique_key")
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -1142,7 +1192,7 @@ class ListJobFiguresResponse(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[JobFigures, _Mapping]]] = ..., gaps: _Optional[_Iterable[_Union[JobFiguresGap, _Mapping]]] = ..., queues: _Optional[_Iterable[str]] = ..., now_ms: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
 class JobFigures(_message.Message):
-    __slots__ = ("queue", "job", "others", "done", "retried", "failed", "unknown", "wait", "run", "minutes", "warnings")
+    __slots__ = ("queue", "job", "others", "done", "retried", "failed", "unknown", "wait", "run", "minutes", "warnings", "cancelled")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
     OTHERS_FIELD_NUMBER: _ClassVar[int]
@@ -1154,6 +1204,7 @@ class JobFigures(_message.Message):
     RUN_FIELD_NUMBER: _ClassVar[int]
     MINUTES_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
     queue: str
     job: str
     others: bool
@@ -1165,7 +1216,8 @@ class JobFigures(_message.Message):
     run: JobTimes
     minutes: _containers.RepeatedCompositeFieldContainer[JobMinute]
     warnings: _containers.RepeatedCompositeFieldContainer[JobWarning]
-    def __init__(self, queue: _Optional[str] = ..., job: _Optional[str] = ..., others: _Optional[bool] = ..., done: _Optional[int] = ..., retried: _Optional[int] = ..., failed: _Optional[int] = ..., unknown: _Optional[int] = ..., wait: _Optional[_Union[JobTimes, _Mapping]] = ..., run: _Optional[_Union[JobTimes, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[JobMinute, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[JobWarning, _Mapping]]] = ...) -> None: ...
+    cancelled: int
+    def __init__(self, queue: _Optional[str] = ..., job: _Optional[str] = ..., others: _Optional[bool] = ..., done: _Optional[int] = ..., retried: _Optional[int] = ..., failed: _Optional[int] = ..., unknown: _Optional[int] = ..., wait: _Optional[_Union[JobTimes, _Mapping]] = ..., run: _Optional[_Union[JobTimes, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[JobMinute, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[JobWarning, _Mapping]]] = ..., cancelled: _Optional[int] = ...) -> None: ...
 
 class JobWarning(_message.Message):
     __slots__ = ("job_state", "jobs", "text")

@@ -95,6 +95,14 @@ class QueuesStub:
                 '/sybline.v1.Queues/RedriveMatching',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingRequest.SerializeToString,
                 response_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingResponse.FromString)
+        self.CancelMatching = channel.unary_unary(
+                '/sybline.v1.Queues/CancelMatching',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.CancelMatchingRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.CancelMatchingResponse.FromString)
+        self.CancelJobs = channel.unary_unary(
+                '/sybline.v1.Queues/CancelJobs',
+                request_serializer=sybline_dot_v1_dot_queues__pb2.CancelJobsRequest.SerializeToString,
+                response_deserializer=sybline_dot_v1_dot_queues__pb2.CancelJobsResponse.FromString)
         self.RunMatching = channel.unary_unary(
                 '/sybline.v1.Queues/RunMatching',
                 request_serializer=sybline_dot_v1_dot_queues__pb2.RunMatchingRequest.SerializeToString,
@@ -342,6 +350,23 @@ class QueuesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CancelMatching(self, request, context):
+        """Cancel the jobs in the matching messages, as CancelJobs does. Also needs PurgeQueue. Retry it like PurgeMatching.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelJobs(self, request, context):
+        """Cancel jobs by their ids or stamps, in all queues whose jobs the caller may send, run or purge. They never start
+        again, nor do their later retries and links, and their unique keys are free. A job that is sent later is a new one.
+        The call is stored or fails, also during an alarm. It is safe to retry, which a member asks for with NOT_APPLIED
+        while it indexes a large backlog. LIMIT means that the table of cancellations is full.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def RunMatching(self, request, context):
         """The next three need PurgeQueue on the queue.
 
@@ -359,7 +384,7 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CancelByKey(self, request, context):
-        """Delete the messages that take a unique key, except unacked ones. It needs no scan.
+        """Cancel the jobs that take a unique key, except unacked ones, as CancelJobs does. It needs no scan.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -373,8 +398,8 @@ class QueuesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ClaimOrphan(self, request, context):
-        """For a worker that stores results: claim a job whose worker died at its last attempt, for 30 s. It stays a dead
-        letter. Needs the permission to consume the queue.
+        """For a worker that stores results: claim a job whose worker died at its last attempt, or that was cancelled, for
+        30 s. A dead letter stays one. Needs the permission to consume the queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -606,6 +631,16 @@ def add_QueuesServicer_to_server(servicer, server):
                     servicer.RedriveMatching,
                     request_deserializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingRequest.FromString,
                     response_serializer=sybline_dot_v1_dot_queues__pb2.RedriveMatchingResponse.SerializeToString,
+            ),
+            'CancelMatching': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelMatching,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.CancelMatchingRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.CancelMatchingResponse.SerializeToString,
+            ),
+            'CancelJobs': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelJobs,
+                    request_deserializer=sybline_dot_v1_dot_queues__pb2.CancelJobsRequest.FromString,
+                    response_serializer=sybline_dot_v1_dot_queues__pb2.CancelJobsResponse.SerializeToString,
             ),
             'RunMatching': grpc.unary_unary_rpc_method_handler(
                     servicer.RunMatching,
@@ -1238,6 +1273,58 @@ class Queues:
             '/sybline.v1.Queues/RedriveMatching',
             sybline_dot_v1_dot_queues__pb2.RedriveMatchingRequest.SerializeToString,
             sybline_dot_v1_dot_queues__pb2.RedriveMatchingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def CancelMatching(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/CancelMatching',
+            sybline_dot_v1_dot_queues__pb2.CancelMatchingRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.CancelMatchingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata)
+
+    @staticmethod
+    def CancelJobs(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/sybline.v1.Queues/CancelJobs',
+            sybline_dot_v1_dot_queues__pb2.CancelJobsRequest.SerializeToString,
+            sybline_dot_v1_dot_queues__pb2.CancelJobsResponse.FromString,
             options,
             channel_credentials,
             insecure,

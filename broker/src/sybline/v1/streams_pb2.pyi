@@ -246,7 +246,7 @@ class MessageRanges(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ConsumeResponse(_message.Message):
-    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups", "stream", "session", "acks_affect_publishes", "acks_affect_other_keys", "consumer_timeout_ms", "history", "max_attempts")
+    __slots__ = ("ids", "counts", "sizes", "failures", "bodies", "answered", "answered_too_late", "ending", "deliveries", "published_ms", "headers", "header_numbers", "dead_letters", "dead_letter_numbers", "destinations", "destination_numbers", "priorities", "groups", "stream", "session", "acks_affect_publishes", "acks_affect_other_keys", "consumer_timeout_ms", "history", "max_attempts", "cancelled")
     IDS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
@@ -272,6 +272,7 @@ class ConsumeResponse(_message.Message):
     CONSUMER_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
     ids: _containers.RepeatedScalarFieldContainer[int]
     counts: _containers.RepeatedScalarFieldContainer[int]
     sizes: _containers.RepeatedScalarFieldContainer[int]
@@ -297,7 +298,18 @@ class ConsumeResponse(_message.Message):
     consumer_timeout_ms: int
     history: bytes
     max_attempts: int
-    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ..., stream: _Optional[_Union[StreamProgress, _Mapping]] = ..., session: _Optional[_Union[ConsumerSession, _Mapping]] = ..., acks_affect_publishes: _Optional[bool] = ..., acks_affect_other_keys: _Optional[bool] = ..., consumer_timeout_ms: _Optional[int] = ..., history: _Optional[bytes] = ..., max_attempts: _Optional[int] = ...) -> None: ...
+    cancelled: _containers.RepeatedCompositeFieldContainer[CancelNotice]
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., sizes: _Optional[_Iterable[int]] = ..., failures: _Optional[_Iterable[int]] = ..., bodies: _Optional[bytes] = ..., answered: _Optional[int] = ..., answered_too_late: _Optional[int] = ..., ending: _Optional[bool] = ..., deliveries: _Optional[_Iterable[int]] = ..., published_ms: _Optional[_Iterable[int]] = ..., headers: _Optional[_Iterable[_Union[Headers, _Mapping]]] = ..., header_numbers: _Optional[_Iterable[int]] = ..., dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., dead_letter_numbers: _Optional[_Iterable[int]] = ..., destinations: _Optional[_Iterable[_Union[Destination, _Mapping]]] = ..., destination_numbers: _Optional[_Iterable[int]] = ..., priorities: _Optional[_Iterable[int]] = ..., groups: _Optional[_Iterable[str]] = ..., stream: _Optional[_Union[StreamProgress, _Mapping]] = ..., session: _Optional[_Union[ConsumerSession, _Mapping]] = ..., acks_affect_publishes: _Optional[bool] = ..., acks_affect_other_keys: _Optional[bool] = ..., consumer_timeout_ms: _Optional[int] = ..., history: _Optional[bytes] = ..., max_attempts: _Optional[int] = ..., cancelled: _Optional[_Iterable[_Union[CancelNotice, _Mapping]]] = ...) -> None: ...
+
+class CancelNotice(_message.Message):
+    __slots__ = ("ids", "by", "terminate")
+    IDS_FIELD_NUMBER: _ClassVar[int]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    TERMINATE_FIELD_NUMBER: _ClassVar[int]
+    ids: _containers.RepeatedScalarFieldContainer[int]
+    by: str
+    terminate: bool
+    def __init__(self, ids: _Optional[_Iterable[int]] = ..., by: _Optional[str] = ..., terminate: _Optional[bool] = ...) -> None: ...
 
 class DeadLetter(_message.Message):
     __slots__ = ("queue", "reason", "failures", "first_failed_ms", "last_failed_ms", "deaths", "redriven")

@@ -116,6 +116,7 @@ def _describe(queue: str, name: str | None, sums: JobSums) -> pb.JobFigures:
         retried=hour.retried,
         failed=hour.failed,
         unknown=totals[job_counts.UNKNOWN],
+        cancelled=totals[job_counts.CANCELLED] or None,
         wait=_describe_times(totals, job_counts.WAIT),
         run=_describe_times(totals, job_counts.RUN),
         minutes=map(_describe_minute, sorted(sums.minutes.values())),

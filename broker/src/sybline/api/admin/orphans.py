@@ -20,10 +20,11 @@ class OrphanMethods:
         check_queue_name(request.name, field="name")
         await self._gate.authorize_operation(call, Consume(request.name), (request.name,))
         if request.done_id:
-            await self._claims.finish(call, request.name, request.done_id)
+            await self._claims.finish(call, request.name, (request.done_id,))
         if request.released_id:
-            await self._claims.finish(call, request.name, request.released_id, is_stored=False)
-        if request.released_id or (orphan := await self._claims.claim(call, (request.name,))) is None:
+            await self._claims.finish(call, request.name, (request.released_id,), is_stored=False)
+        if request.released_id or not (claimed := await self._claims.claim(call, (request.name,))):
             return pb.ClaimOrphanResponse().SerializeToString()
+        [orphan] = claimed
         response = pb.ClaimOrphanResponse(id=orphan.position, body=bytes(orphan.row.bodies), unstored=orphan.cause)
         return response.SerializeToString()

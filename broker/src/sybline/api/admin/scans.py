@@ -19,6 +19,7 @@ from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
 from sybline.service.audit import ScanAudit
 from sybline.service.call import Call
+from sybline.service.cancelling import Change
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.job_states import POSSIBLE_STATES, RUNNING, WAITING
@@ -60,7 +61,7 @@ class ScanMethods:
     def __init__(
         self, services: MemberServices, messages: MessageAdministration, streams: StreamAdministration
     ) -> None:
-        self._gate, self._scanner = services.gate, services.scanner
+        self._gate, self._scanner, self._cancelling = services.gate, services.scanner, services.cancelling
         self._messages, self._streams = messages, streams
 
     async def _begin(
@@ -139,6 +140,28 @@ class ScanMethods:
                         response.kept += len(self._scanner.machine().existing_message_ids(scan.key, positions))
                     if is_last:
                         break
+        response.progress.CopyFrom(_describe_progress(scan))
+        return response.SerializeToString()
+
+    async def cancel_matching(self, call: Call, request: pb.CancelMatchingRequest) -> bytes:
+        """Cancel the jobs in the next matching messages."""
+        if request.HasField("count") and not request.count:
+            raise invalid("count", "count selects no jobs; leave it out to cancel all that match")
+        wanted = _read_filter(request.filter, instead="PurgeQueue")
+        scan = await self._begin(call, request, request.name, request.cursor)
+        await self._gate.authorize(call, Action.PURGE_QUEUE, (request.name,))
+        if scan.is_stream:
+            raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, request.name, ("cancelling",)))
+        response, audited = pb.CancelMatchingResponse(), ScanAudit(wanted.describe())
+        change = Change(self._cancelling, call, response, terminate=request.terminate, audit=audited)
+        with self._scanner.admit():
+            async for found in scan.batches_to_purge(wanted, ()):
+                chosen = found[: request.count - response.cancelled] if request.count else found
+                if not await change.cancel_messages(request.name, [each.id for each in chosen]):
+                    chosen = []
+                if len(chosen) < len(found):
+                    scan.continue_at(found[len(chosen)])
+                    break
         response.progress.CopyFrom(_describe_progress(scan))
         return response.SerializeToString()
 

@@ -70,6 +70,7 @@ def build_admin_services(services: MemberServices, dispatcher: Dispatcher) -> tu
             JobHistoryMethods(services),
             messages,
             ScanMethods(services, messages, streams),
+            services.cancelling,
             UniqueKeyMethods(services),
             OrphanMethods(services),
             services.results,

@@ -4,6 +4,7 @@ from sybline import limits
 from sybline.service.call import Call
 from sybline.service.member import MemberServices
 from sybline.service.validation import check_known_fields, check_queue_name, invalid
+from sybline.state_machine import versions
 from sybline.state_machine.commands import CancelByKey, FreeKey, FreeLeasedKey
 from sybline.state_machine.metadata.header_values import digest_of_key
 from sybline.state_machine.permissions.actions import Action
@@ -15,10 +16,10 @@ class UniqueKeyMethods:
     """The handlers that find messages by the index of unique keys, without a scan."""
 
     def __init__(self, services: MemberServices) -> None:
-        self._gate = services.gate
+        self._gate, self._cancelling, self._machine = services.gate, services.cancelling, services.api_context.machine
 
     async def cancel_by_key(self, call: Call, request: pb.CancelByKeyRequest) -> bytes:
-        """Delete the waiting messages that take a key."""
+        """Cancel the waiting jobs that take a key."""
         return pb.CancelByKeyResponse(cancelled=await self._execute(call, request, CancelByKey)).SerializeToString()
 
     async def free_key(self, call: Call, request: pb.FreeKeyRequest) -> bytes:
@@ -40,7 +41,9 @@ class UniqueKeyMethods:
         action = Action.BATCH_ACK if kind is FreeLeasedKey else Action.PURGE_QUEUE
         await self._gate.authorize(call, action, (request.name,))
         command, total = kind(call.caller, request.name, digest_of_key(request.unique_key.encode())), 0
-        while True:
+        if kind is CancelByKey and self._machine().version >= versions.CANCELLED_JOBS:
+            total = await self._cancelling.cancel_waiting(call, request.name, command.digest)
+        while True:  # After that, CancelByKey deletes only what has come meanwhile.
             reply = await self._gate.execute(call, command)
             assert isinstance(reply, Moved)
             total += reply.count

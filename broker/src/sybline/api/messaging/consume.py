@@ -9,6 +9,7 @@ from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from operator import attrgetter
 from typing import Final
+from urllib.parse import unquote
 
 import grpc
 
@@ -39,6 +40,7 @@ from sybline.delivery.shared_credit import SharedCredit
 from sybline.delivery.streams.named_reader import OffsetStoringReader
 from sybline.delivery.streams.reader import StreamReader
 from sybline.errors import SyblineError
+from sybline.jobs.cancelling import CANNOT_STOP_CHARACTERS_MAX, CANNOT_STOP_KEY
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error
 from sybline.service.member import MemberServices
@@ -129,6 +131,10 @@ class ConsumeStream:
         if resumption is not None and (consumer.uses_leases or consumer.is_named):
             self._prepare_resumable_session_response(first, consumer)
         consumer.priority = first.priority
+        if (reason := self._call.headers.get(CANNOT_STOP_KEY)) is not None:
+            consumer.cannot_stop = unquote(reason)[:CANNOT_STOP_CHARACTERS_MAX]
+            former = resumption and resumption.former
+            consumer.cancelled += [each for each in self._consumers.notices if each.holder == former]
         self._consumer = consumer
         consumer.credit_bytes = 0 if first.credit_bytes else None
         # grpc-js cannot ping a connection after its GOAWAY, and takes that for a failed keepalive.
@@ -318,7 +324,7 @@ class ConsumeStream:
             return
         consumer = self._consumer
         self._reader.wake()
-        if consumer.is_draining or consumer.failure is not None or self._is_half_closed:
+        if consumer.is_draining or consumer.failure is not None or self._is_half_closed or consumer.cancelled:
             self._writer.wake()
         elif consumer.has_pending_deliveries:
             try:
@@ -343,7 +349,7 @@ class ConsumeStream:
                 del work  # It holds a response.
             elif consumer.has_pending_deliveries:
                 self._work = self._send_now()
-            elif is_ending_due or self._is_keepalive_due or self._is_confirm_due():
+            elif is_ending_due or consumer.cancelled or self._is_keepalive_due or self._is_confirm_due():
                 response = self._begin_response()
                 response.ending = is_ending_due
                 is_ending_sent |= is_ending_due
@@ -390,6 +396,9 @@ class ConsumeStream:
         if self._session is not None:
             response.session.CopyFrom(self._session)
             self._session = None
+        while consumer.cancelled:
+            notice = consumer.cancelled.pop()
+            response.cancelled.add(ids=notice.ids, by=notice.by, terminate=notice.terminate)
         if consumer.settled_tag != self._answered:
             self._answered, self._held_until_s = consumer.settled_tag, 0.0
             response.answered, response.answered_too_late = self._answered, consumer.too_late

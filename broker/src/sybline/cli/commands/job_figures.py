@@ -40,6 +40,7 @@ def _describe(job: pb.JobFigures, *, with_queue: bool) -> dict[str, str]:
         "DONE": f"{job.done:,}",
         "RETRIED": f"{job.retried:,}",
         "FAILED": f"{job.failed:,}",
+        "CANCELLED": f"{job.cancelled:,}" if job.cancelled else "",
         "UNKNOWN": f"{job.unknown:,}" if job.unknown else "",
         "WAIT P50": _format_time(job.wait, job.wait.p50_ms),
         "WAIT P95": _format_time(job.wait, job.wait.p95_ms),

@@ -4,7 +4,7 @@ import codecs
 import time
 from argparse import Namespace
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, Final
 
 from sybline.cli.commands.filter_flags import STATE_LABELS
 from sybline.cli.commands.job_history import format_runs
@@ -17,6 +17,8 @@ from sybline.client.job_views.queues import DUE
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1.results_pb2 import Result
+
+_CANCEL_ADVICE: Final = "give `sybline jobs cancel` its --job-id, and --terminate to have its worker stop it"
 
 
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -90,6 +92,7 @@ def _describe_message(queue: str, message: pb.StoredMessage, *, job_queue: str) 
             ("due", _format_moment(message.ready_at_ms)),
             ("worker", running.worker),
             ("running since", _format_moment(running.since_ms)),
+            ("to cancel it", _CANCEL_ADVICE if message.job_id and running.since_ms else ""),
             ("to stop it", running.stop_command or running.stop_advice),
             ("", running.stop_command and running.stop_advice),
             ("queue", job_queue) if job_queue else ("message", stored),
@@ -98,6 +101,8 @@ def _describe_message(queue: str, message: pb.StoredMessage, *, job_queue: str) 
 
 
 def _describe_result(result: Result) -> str:
+    if result.cancelled_by:
+        return _format_rows([("cancelled by", result.cancelled_by)])
     is_cut = len(result.value) < result.value_bytes
     try:  # A cut may split the last character.
         text = codecs.getincrementaldecoder("utf-8")().decode(result.value, final=not is_cut)

@@ -45,11 +45,6 @@ def read_job_filter(arguments: argparse.Namespace, **more: Any) -> pb.MessageFil
     return pb.MessageFilter(since_ms=arguments.since, until_ms=arguments.until, **texts, **more)
 
 
-def hint_at_name(arguments: argparse.Namespace) -> str:
-    """Return what to add to an empty result."""
-    return ""
-
-
 def parse_queue_name(text: str) -> str:
     """Reject an unset shell variable, which would select all queues."""
     if not require_utf8(text).strip():

@@ -64,7 +64,9 @@ Exit status: 0 on success, 1 if the request failed or a change is incomplete, 2 
 )
 _CELL_CHARACTERS: Final = 60
 _CELL_BYTES: Final = 4 * _CELL_CHARACTERS
-_OUTCOMES: Final = {each: each for each in ("done", "retried", "failed", "unknown")} | {"retrying": "retried"}
+_OUTCOMES: Final = {each: each for each in ("done", "retried", "failed", "cancelled", "unknown")} | {
+    "retrying": "retried"
+}
 _FIELDS: Final = {"job": "job", "tenant": "group", "error": "cause"}  # The API's names, by those of --by.
 _QUEUE: Final = argument(
     "name", nargs="?", type=parse_queue_name, metavar="QUEUE", help="only this queue (default: all with jobs)"
@@ -158,9 +160,8 @@ def _declare(name: str, text: str, change: ChangeCommand, states: Sequence[str],
         name,
         text,
         _QUEUE,
-        argument("--all", action="store_true", help=f"every {change.covered} job, in place of a filter"),
+        change.add_flags,
         partial(add_job_filter, states=states),
-        lambda parser: parser.set_defaults(counted=None, prepare=change.prepare),
         confirm=question,
         preview=change.preview,
     )(change.run)
@@ -170,7 +171,7 @@ _declare("retry", "run failed jobs again", RETRY, ("failed",), "Retry them?")
 _declare("run-now", "end the wait of scheduled and retrying jobs", RUN_NOW, ("scheduled", "retrying"), "Run them now?")
 _declare(
     "cancel",
-    "delete jobs that have not started; with --state also failed ones, or running ones, which it does not stop",
+    "cancel jobs that have not started; with --job-id, --state or --terminate also running or failed ones",
     CANCEL,
     JOB_STATES,
     "This cannot be undone. Cancel them?",

@@ -63,7 +63,10 @@ class Jobs(JobOperations):
 
     async def call(self, method: str, request: Any) -> Any:
         self.client.extend_deadline(self.arguments.timeout)
-        if isinstance(request, pb.PurgeMatchingRequest | pb.RunMatchingRequest) and request.count:
+        if (
+            isinstance(request, pb.PurgeMatchingRequest | pb.RunMatchingRequest | pb.CancelMatchingRequest)
+            and request.count
+        ):
             return await self.client.call_with_retries(method, request, repeated_for_s=0)  # A retry would change more.
         if method.endswith("Matching"):
             return await self.client.call_at_most_once(method, request)
@@ -122,6 +125,8 @@ class Jobs(JobOperations):
                 return describe_purged(self.client, scan.done)
             case "RedriveMatching":
                 return describe_moved(scan.done, scan.request.name)
+            case "CancelMatching":
+                return f"{format_count(scan.done, 'job')} cancelled"
             case "RunMatching":
                 return describe_released(scan.done)
         return f"{scan.done:,} {'counted' if scan.method == 'CountMessages' else 'found'}"

@@ -15,7 +15,7 @@ from sybline.v1 import queues_pb2 as pb
 
 
 async def cancel(client: MemberClient, arguments: Namespace) -> CommandResult:
-    """Delete the waiting messages with a unique key. The status is 1 if there is none, because the job may run."""
+    """Cancel the waiting jobs with a unique key. The status is 1 if there is none, because the job may run."""
     request = pb.CancelByKeyRequest(name=arguments.name, unique_key=arguments.unique_key)
     response = await client.call_with_retries("Queues.CancelByKey", request, repeated_for_s=0)
     if not response.cancelled:

@@ -1,5 +1,6 @@
 """The deliveries that a worker process has not settled, whichever connection has them now (ADR-0071)."""
 
+import json
 import math
 import os
 import socket
@@ -12,6 +13,7 @@ from time import monotonic
 from typing import Any, Final, Literal
 
 from sybline.amqp_codec.extensions import ERROR_QUEUE, RECEIPT_HEADER, RESUME_CAPABILITY, error_arguments
+from sybline.jobs.cancelling import CancelNotice
 from sybline.jobs.endings import flags_of
 from sybline.jobs.orphans import CAUSE_HEADER
 
@@ -20,6 +22,7 @@ type Verdict = Literal["ack", "requeue", "reject", "release"]
 type Settle = Callable[[Verdict, str], object]  # Sends the verdict of one delivery, with its error text.
 # No frame confirms an ack, so a channel remembers this many, or twice as many as the worker has ever had unacked.
 _RECENT_MIN: Final = 1_000
+_CANCELLED_MAX: Final = 20_000
 _UNCONFIRMED_PER_RECENT: Final = 10  # The worker remembers those of about this many lost channels.
 
 
@@ -79,6 +82,7 @@ class WorkerLeases:
         self._open: dict[str, Lease] = {}  # By message. The prefetch bounds them.
         self._unconfirmed: OrderedDict[str, Lease] = OrderedDict()  # Their verdicts may have been lost.
         self._recent_max = _RECENT_MIN
+        self._cancelled: dict[str, CancelNotice] = {}  # By the start of a receipt. A notice may precede its message.
         self._late_acks: dict[str, None] = {}  # Those of them that are acked, until `take_late_acks` returns them.
         self.settled_at_s = -math.inf  # The time of the last verdict.
 
@@ -86,9 +90,23 @@ class WorkerLeases:
         with self._lock:
             return list(self._open.values())
 
+    def note_cancelled(self, body: bytes | str) -> list[Lease]:
+        """Take the body of a basic.return from CANCELS_QUEUE, and return the open leases that it names."""
+        fields = json.loads(body)
+        named = dict.fromkeys(fields["messages"], CancelNotice(fields["by"], fields["terminate"]))
+        with self._lock:
+            self._cancelled |= named
+            for each in list(islice(self._cancelled, max(0, len(self._cancelled) - _CANCELLED_MAX))):
+                del self._cancelled[each]
+            return [each for message, each in self._open.items() if message.rpartition("-")[0] in named]
+
+    def cancellation_of(self, lease: Lease) -> CancelNotice | None:
+        """Return the notice of a job that was cancelled since its delivery. Check it right before the job starts."""
+        return self._cancelled.get(lease.message.rpartition("-")[0]) if self._cancelled else None
+
     def end_orphan(self, headers: Mapping[str, Any] | None, store_failure: Callable[[], bool]) -> bool:
         """Return whether an orphan has a result now. This worker stores no failure if it has run the job itself."""
-        if (headers or {}).get(CAUSE_HEADER):  # A worker of 0.11.0 has rejected it, and could store no result.
+        if (headers or {}).get(CAUSE_HEADER):  # It was cancelled, or a worker of 0.11.0 could store no result.
             return store_failure()
         message = _message_of((headers or {}).get(RECEIPT_HEADER, ""))
         with self._lock:

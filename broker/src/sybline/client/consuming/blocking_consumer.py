@@ -50,6 +50,11 @@ class BlockingMessage(Delivered):
         return self._message.is_lost
 
     @property
+    def is_cancelled(self) -> bool:
+        """Whether its job has been cancelled since its delivery. A long handler can check this, and return early."""
+        return self._message.is_cancelled
+
+    @property
     def offset(self) -> int | None:
         """The offset of the message in its stream, or None if it comes from an ordinary queue."""
         return self._message.offset

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from sybline import limits
 from sybline.client.connections.status import log
+from sybline.client.consuming.cancel_notices import CancelNotices
 from sybline.client.consuming.error_texts import add_error_texts
 from sybline.client.consuming.holdings import Acks, NackedOffsets, encode_id_ranges
 from sybline.client.errors import AckError, UnavailableError
@@ -72,6 +73,7 @@ class ConsumeStream:
         self.missed: int | None = None  # It is set once the queue has turned out to be of the type stream.
         self.redelivers = True  # Its unacked messages come again, except to a reader without a name.
         self.is_queue_deleted = False  # So are its messages, and their acks have nothing left to do.
+        self.cancels = CancelNotices()  # All streams of a consumer share one.
         self.unacked = 0
         self.requests = 1  # The first request carries no acks.
         self.stored_requests = 0  # Requests whose acks are stored.
@@ -305,6 +307,8 @@ class ConsumeStream:
         """
         self._silent_keepalives = 0
         self._responses += 1
+        for notice in response.cancelled:
+            self.cancels.add(notice)
         self.acks_affect_publishes = response.acks_affect_publishes
         self._acks_affect_other_keys = response.acks_affect_other_keys
         if response.consumer_timeout_ms:  # An earlier limit still holds for the messages that came with it.

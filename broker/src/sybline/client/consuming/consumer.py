@@ -135,7 +135,7 @@ class Consumer:
 
         A message is acked when `handle` returns, and nacked when it raises. From its second failure on, the nack has an
         exponential backoff, so that the message does not block its queue. A queue with `retry_delay_ms` applies its own
-        backoff instead.
+        backoff instead. If its job is cancelled with `terminate`, `handle` gets `CancelledError`, and the run goes on.
 
         Args:
             handle: A plain or `async def` function that takes the message.
@@ -152,6 +152,7 @@ class Consumer:
         check_workers(workers)
         handlers.check_handlers(handle, on_error, is_async=True)
         self.subscription.raise_minimum_prefetch(workers)
+        self.subscription.cancels.cannot_stop = ""
         working = [asyncio.create_task(self._handle_messages(handle, on_error)) for _ in range(workers)]
         try:
             await asyncio.gather(*working)
@@ -164,8 +165,19 @@ class Consumer:
     async def _handle_messages(
         self, handle: Callable[[Message], object], on_error: Callable[[Message, Exception], object] | None
     ) -> None:
+        task, stops = asyncio.current_task(), self.subscription.cancels.stops
+        assert task is not None
         async for message in self:
-            await handlers.handle_async(message, handle, on_error, self.subscription.backoff)
+            stops[message.id] = task.cancel
+            try:
+                await handlers.handle_async(message, handle, on_error, self.subscription.backoff)
+            except asyncio.CancelledError:
+                if message.id in stops or task.cancelling() != 1:  # Not only its job was terminated.
+                    raise
+                message.ack()
+            finally:
+                if stops.pop(message.id, None) is None and message.is_cancelled:
+                    task.uncancel()
 
     def stop(self) -> None:
         """Stop gracefully: iteration and `run` end once the messages in progress are done. Acks work until `close`."""

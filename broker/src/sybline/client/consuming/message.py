@@ -79,9 +79,16 @@ class Message(Delivered):
             is_over and stream.is_over and stream.redelivers and not self._is_ack_stored()
         )
 
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether its job has been cancelled since its delivery. A long handler can check this, and return early."""
+        return self.id in self._stream.cancels.by_id
+
     def _try_to_start(self, *, is_read_ahead: bool = False) -> bool:
         """Return whether a prefetched message is handed out now. If not, call `_discard`."""
         stream = self._stream if self._stream.successor is None else self._find_owning_stream()[0]
+        if self.id in stream.cancels.by_id:
+            return False
         if not stream.session or stream.missed is not None:  # No resume would free its credit, or it has no lease.
             return not self.is_lost
         now_s = read_lease_clock_s()
@@ -104,7 +111,10 @@ class Message(Delivered):
         return starts
 
     def _discard(self) -> None:
-        self._find_owning_stream()[0].discard_expired(self.id, self.deliveries)
+        if self.is_cancelled:
+            self.ack()  # This frees its credit.
+        else:
+            self._find_owning_stream()[0].discard_expired(self.id, self.deliveries)
 
     def _find_owning_stream(self) -> tuple[ConsumeStream, int]:
         return self._stream.find_owning_stream(self.id, self._request)

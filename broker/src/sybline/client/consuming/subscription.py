@@ -21,6 +21,7 @@ from sybline.client.connections.connection import Connection, SessionChannel
 from sybline.client.connections.status import log
 from sybline.client.connections.streams import run_duplex
 from sybline.client.connections.timeouts import effective_timeout_s
+from sybline.client.consuming.cancel_notices import CancelNotices
 from sybline.client.consuming.consume_stream import ConsumeStream
 from sybline.client.consuming.delivery import decode_message_runs
 from sybline.client.consuming.handlers import Backoff
@@ -32,6 +33,7 @@ from sybline.client.errors import AuthenticationError, UnavailableError, from_rp
 from sybline.client.publishing.publisher import Publisher
 from sybline.client.retries import PAUSE_S, backoff_s
 from sybline.conventions.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY
+from sybline.jobs.cancelling import CANNOT_STOP_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
 
@@ -80,6 +82,7 @@ class Subscription:
         self.queue = queue
         self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
         self.backoff = Backoff(connection, queue)
+        self.cancels = CancelNotices()
         self._prefetch = Prefetch(prefetch)
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
@@ -262,7 +265,7 @@ class Subscription:
             if skips_keepalives:  # A probe in its place would cost more than the keepalive.
                 stream.on_skip = self._connection.status.note_response
             stream.on_expired = self._prefetch.on_expired  # With a full prefetch, the same messages would expire again.
-            stream.sends_exceptions = self._options.sends_exceptions
+            stream.sends_exceptions, stream.cancels = self._options.sends_exceptions, self.cancels
             serving = self._streams[stream] = asyncio.create_task(self._run_rpc(stream))
             serving.add_done_callback(partial(self._on_stream_task_done, stream))
             ending = asyncio.create_task(stream.is_ending.wait())
@@ -326,7 +329,8 @@ class Subscription:
             request_serializer=pb.ConsumeRequest.SerializeToString,
         )
         name = (CLIENT_NAME_KEY, quote(self._options.client_name[:CLIENT_NAME_CHARACTERS_MAX], errors="replace"))
-        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true"), name))
+        stopping = (CANNOT_STOP_KEY, quote(self.cancels.cannot_stop))
+        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true"), name, stopping))
         stream.is_open = self._has_served = True
         stream.on_silence = partial(self._connection.members.leave_silent_member, session.channel)
         if (former := self._resumable) is not None:

@@ -2,7 +2,7 @@
 
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, Literal, Unpack
@@ -11,6 +11,7 @@ from sybline import limits
 from sybline.client.connections.connection import IDEMPOTENCY_KEY, Connection
 from sybline.client.connections.status import log
 from sybline.client.errors import BrokerError, PermissionDeniedError
+from sybline.client.job_views.cancelling import CancelledJobs, build_cancel_requests
 from sybline.client.job_views.filters import HistoryFilter, JobFilter, build_filter
 from sybline.client.job_views.operations import JobOperations
 from sybline.client.job_views.queues import name_failed_queue, routes_failures_elsewhere
@@ -179,6 +180,26 @@ class JobMethods(ABC):
         total = await jobs.delete(await jobs.locate(queue, wanted), wanted, limit, unacked=unacked, decode=True)
         return JobChange(total.purged, total.kept, total.progress.complete and not total.kept)
 
+    async def cancel_jobs(
+        self,
+        *job_ids: str,
+        stamps: Mapping[str, Any] | None = None,
+        terminate: bool = False,
+        timeout: float | None = None,
+    ) -> CancelledJobs:
+        """Cancel jobs in all queues that this user may use. They never start again, also not as a retry.
+
+        Args:
+            *job_ids: The ids that their framework has given them.
+            stamps: Also cancel Celery's tasks with any of these stamps. Each name has a value, or a list of values.
+            terminate: Also have workers stop the jobs that are running.
+            timeout: Seconds for each 1,000 ids.
+        """
+        total, call = CancelledJobs(), self._operations(timeout).call
+        for request in build_cancel_requests(job_ids, stamps, terminate=terminate):
+            total = total.plus(await call("Queues.CancelJobs", request))
+        return total
+
     async def job_info(self, queue: str, job_id: str, *, timeout: float | None = None) -> JobInfo:
         """Return the state, the messages and the attempts of one job. Its dead letters are searched too.
 
@@ -199,7 +220,7 @@ class JobMethods(ABC):
         /,
         queue: str,
         *,
-        outcomes: Sequence[Literal["done", "retried", "failed", "unknown"]] = (),
+        outcomes: Sequence[Literal["done", "retried", "failed", "cancelled", "unknown"]] = (),
         limit: int = 100,
         cursor: str = "",
         timeout: float | None = None,

@@ -14,6 +14,7 @@ from sybline.v1 import queues_pb2 as pb
 from sybline.v1 import results_pb2
 
 _RUNS_MAX: Final = 100
+_ENDS: Final = ("done", "failed", "cancelled")
 RESULT_BYTES: Final = 4_096
 _STATES_OF_RESULTS: Final = {"succeeded": "done", "failed": "failed", "cancelled": "cancelled"}
 PlacedMessage = tuple[str, pb.StoredMessage]  # With the name of its queue.
@@ -32,7 +33,7 @@ class FoundJob(NamedTuple):
         if self.messages:
             return self.messages[0][1].job_state or "unknown"
         stored = _STATES_OF_RESULTS.get(self.result.status if self.result else "", "unknown")
-        return next((each.outcome for each in self.history.runs[:1] if each.outcome in ("done", "failed")), stored)
+        return next((each.outcome for each in self.history.runs[:1] if each.outcome in _ENDS), stored)
 
 
 class JobOperations(ABC):
@@ -106,6 +107,14 @@ class JobOperations(ABC):
             name=queue, filter=wanted, all=wanted is None, cursor=cursor, leased=unacked, decode=decode
         )
         total: pb.PurgeMatchingResponse = await self.run(Scan(request, limit))
+        return total
+
+    async def cancel(
+        self, queue: str, wanted: pb.MessageFilter, limit: int | None, *, terminate: bool, cursor: str = ""
+    ) -> pb.CancelMatchingResponse:
+        """Cancel the jobs in the matching messages."""
+        request = pb.CancelMatchingRequest(name=queue, filter=wanted, cursor=cursor, terminate=terminate)
+        total: pb.CancelMatchingResponse = await self.run(Scan(request, limit))
         return total
 
     async def run_now(self, queue: str, wanted: pb.MessageFilter, limit: int | None, *, cursor: str = "") -> int:

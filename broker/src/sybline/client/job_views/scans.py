@@ -16,10 +16,11 @@ _LIMITS: Final = {
     "CountMessages": ("", "matched"),
     "FindJobRuns": ("page_size", "runs"),
     "PurgeMatching": ("count", "purged"),
+    "CancelMatching": ("count", "cancelled"),
     "RedriveMatching": ("count", "moved"),
     "RunMatching": ("count", "released"),
 }
-_SUMS: Final = ("matched", "purged", "moved", "released", "kept", "kept_encoded")
+_SUMS: Final = ("matched", "purged", "moved", "released", "kept", "kept_encoded", "cancelled", "running", "stopped")
 
 
 class Scan:
@@ -51,8 +52,8 @@ class Scan:
     def add(self, response: Any) -> None:
         """Add a response to `total`."""
         for name in _SUMS:
-            if getattr(response, name, 0):
-                setattr(response, name, getattr(response, name) + getattr(self.total, name))
+            if isinstance(value := getattr(response, name, None), int) and value:
+                setattr(response, name, value + getattr(self.total, name))
         for gap in getattr(self.total, "gaps", ()):  # Each response repeats them.
             if gap in response.gaps:
                 response.gaps.remove(gap)

@@ -139,7 +139,7 @@ class JobInfo:
     """What happened to one job.
 
     Attributes:
-        state: That of its message, or else "done" or "failed" after its last run. Otherwise it is "unknown".
+        state: That of its message, or else "done", "failed" or "cancelled". Otherwise it is "unknown".
         messages: Its messages, in its queue or as dead letters. It usually has one, and none once it is done.
         attempts: Its last 100 finished runs, newest first.
         gaps: A sentence for each place or period that the search has not covered.

@@ -70,7 +70,9 @@ async function findResult(queue, id, notes) {
   }
 }
 
-function drawResult({ status, state, value, value_bytes: size, content_type: type, expires_at_ms: expiresMs }) {
+function drawResult({ status, state, value, value_bytes: size, content_type: type, expires_at_ms: expiresMs, ...more }) {
+  if (status === "cancelled")
+    return h("section.card.whole", { "aria-label": "Result" }, h("p", drawState(status), ` by ${more.cancelled_by}`));
   const [bytes, title] = [fromBase64(value), status === "running" ? "Progress" : "Result"],
     text = decode(bytes, bytes.length < size);
   const facts = [
@@ -99,14 +101,14 @@ const ownWaits = (queue, { group }) => ({
 /** Draw a job that has no message any more, from its last run. */
 function drawFinished(run) {
   const facts = [
-    ["State", drawState(["done", "failed"].includes(run.outcome) ? run.outcome : "unknown")],
+    ["State", drawState(["done", "failed", "cancelled"].includes(run.outcome) ? run.outcome : "unknown")],
     ["Tenant", run.group],
     ["Ended", moment(run.ended_at_ms)],
     ["Worker", run.worker],
     ["Job id", run.job_id],
   ];
   const note = h("p.soft", "This job was found only in the history, which keeps no arguments.");
-  return h("section.card.whole", h("dl.pairs", pairs(facts)), drawError(run, "Why it failed"), note);
+  return h("section.card.whole", h("dl.pairs", pairs(facts)), drawError(run, run.outcome === "cancelled" ? "Why it ended" : "Why it failed"), note);
 }
 
 const drawAttempts = (history) =>

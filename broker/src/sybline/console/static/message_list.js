@@ -4,6 +4,7 @@ import { call, mayTry, vhostOf } from "./api.js";
 import { decode, fromBase64 } from "./body.js";
 import { ask, clusterCommand } from "./dialog.js";
 import { age, button, count, h, isUsed, messages, moment, put, setText, table } from "./dom.js";
+import { cancelButtons } from "./job_cancel.js";
 import { countFailures, describeState, drawMessage } from "./message_details.js";
 import { labelOf } from "./scan.js";
 import { inWords, speaksOfJobs } from "./words.js";
@@ -150,10 +151,12 @@ function act({ title, kind, applies, text, fields, line, method, result }, { nam
 }
 
 /** Return the buttons for what the user may do to one message. */
-export const actionButtons = (queue, message, done) =>
-  ACTIONS.filter(({ permission, applies }) => mayTry(permission, queue) && applies(message)).map((each) =>
+export const actionButtons = (queue, message, done) => [
+  ...ACTIONS.filter(({ permission, applies }) => mayTry(permission, queue) && applies(message)).map((each) =>
     button(inWords(each.title), () => act(each, queue, [message], done), each.kind),
-  );
+  ),
+  ...cancelButtons(queue, message, done),
+];
 
 /**
  * Return the `elements` of the table for a queue {name, vhost}, `append(messages)`, `clear()`, `isInUse()`, and the

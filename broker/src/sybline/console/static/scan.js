@@ -28,6 +28,7 @@ export const PHASES = {
   retrying: [],
   failed: [],
   done: [],
+  cancelled: [],
 };
 export const REASONS = {
   delivery_limit: "reached max attempts",
@@ -131,7 +132,7 @@ export const timeTerm = (key, ms) => term(key, new Date(ms).toISOString().replac
 
 /** Return whether a term chooses among queues and histories, and so is no part of a MessageFilter. */
 export const choosesQueues = ([key, value]) =>
-  key === "queue" || (key === "state" && ["failed", "done"].includes(value));
+  key === "queue" || (key === "state" && ["failed", "done", "cancelled"].includes(value));
 
 /** Return whether a queue, as the console lists it, has only dead letters to show. Those are listed newest first. */
 export const holdsFailures = ({ origin, dead_letters: letters, ready, retained }) =>

@@ -52,7 +52,7 @@ function planSearch(search) {
   const [names, states] = ["queue", "state"].map(valuesOf),
     isFailed = states.includes("failed"),
     isWaiting = states.includes("waiting");
-  const outcomes = states.filter((state) => ["failed", "done"].includes(state)),
+  const outcomes = states.filter((state) => ["failed", "done", "cancelled"].includes(state)),
     isOfMessages = own.some(([key]) => ["state", "job-state", "header", "reason", "session"].includes(key));
   if (outcomes.length && states.length > 1) throw new Error(`state:${outcomes[0]} cannot be combined with another state.`);
   const isNamed = (queue) => !names.length || names.some((name) => isOf(name, queue));
@@ -68,7 +68,7 @@ function planSearch(search) {
     covers: (queue) =>
       isNamed(queue) &&
       sizeOf(queue) > 0 &&
-      !states.includes("done") &&
+      !states.some((state) => ["done", "cancelled"].includes(state)) &&
       valuesOf("job-state").every((state) => queue.jobs || (state === "failed" && queue.failed_of)) &&
       (isFailed ? queue.origin !== null || queue.dead_letters > 0 : !isWaiting || queue.origin === null),
     keeps: (queue, message) => (isFailed ? hasFailed(queue, message) : !isWaiting || !hasFailed(queue, message)),

@@ -12,7 +12,7 @@ const KEY_HINTS = {
   job: "name of a task",
   tenant: "name of a tenant or group",
   id: "id of a job",
-  state: "waiting, running, retrying, failed, done",
+  state: "waiting, running, retrying, failed, done, cancelled",
   since: "2h, or 2030-01-31T08:00",
   error: "part of an error",
   "error-type": "class of an exception",

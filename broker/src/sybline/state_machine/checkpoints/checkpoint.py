@@ -12,6 +12,7 @@ import msgspec
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import identity_login, sessions
 from sybline.state_machine.accounts.accounts import Accounts, AccountsPages
+from sybline.state_machine.cancelling.tables import CancellationPages, Cancellations
 from sybline.state_machine.checkpoints.pages import NUMBERS as PAGE_NUMBERS
 from sybline.state_machine.checkpoints.pages import Capture, PageReader
 from sybline.state_machine.checkpoints.rows import Expand, expand_rows
@@ -76,6 +77,7 @@ class Root(Stored, frozen=True):
     gaps: LogGaps = NO_GAPS
     buckets_swept_ms: int = 0
     results: bytes = b""
+    cancellations: tuple[CancellationPages, ...] = ()
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -97,6 +99,7 @@ class Root(Stored, frozen=True):
         "hashed_keys": versions.HASHED_IDEMPOTENCY_KEYS,
         "buckets_swept_ms": versions.TABLE_SHARES,
         "results": versions.RESULTS,
+        "cancellations": versions.CANCELLED_JOBS,
     }
 
 
@@ -144,6 +147,7 @@ def begin_checkpoint(state: State, capture: Capture) -> Capture:
         gaps=state.gaps,
         buckets_swept_ms=state.buckets_swept_ms,
         results=state.results.add_to_checkpoint(capture),
+        cancellations=tuple(each.add_to_checkpoint(vhost, capture) for vhost, each in state.cancellations.items()),
     )
     capture.set_root(_encoder.encode(versions.without_trailing_defaults(root)))
     return capture
@@ -214,6 +218,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.retries.load(root.retries, reader)
     state.requests.load(root.requests, reader)
     state.results.load(root.results, reader)
+    state.cancellations = {each.vhost: Cancellations.load(each, reader) for each in root.cancellations}
     state.accounts = Accounts.load_pages(root.accounts, reader)
     state.sessions = sessions.Sessions.load_pages(root.sessions, reader)
     identity_login.rebuild_token_users(state)
@@ -320,6 +325,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
         *([state.gaps] if state.gaps.entries else ()),
         *([expand(state.idempotency.hashed)] if state.idempotency.hashed else ()),
         *([expand(state.results), state.results.rescan] if state.results else ()),
+        *[(vhost, each.dump(expand)) for vhost, each in state.cancellations.items()],
     )
 
 

@@ -12,6 +12,7 @@ from typing import TypeAlias, get_args
 from sybline.state_machine.commands.accounts import *
 from sybline.state_machine.commands.base import *
 from sybline.state_machine.commands.batches import *
+from sybline.state_machine.commands.cancelling import *
 from sybline.state_machine.commands.cluster import *
 from sybline.state_machine.commands.exchanges import *
 from sybline.state_machine.commands.job_history import *
@@ -26,6 +27,7 @@ from sybline.state_machine.commands.vhosts import *
 AnyCommand: TypeAlias = (
     MessageCommand
     | QueueCommand
+    | CancelCommand
     | ExchangeCommand
     | AccountCommand
     | SessionCommand

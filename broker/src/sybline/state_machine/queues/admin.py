@@ -11,6 +11,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.cancelling.orphans import orphans_of
 from sybline.state_machine.commands import (
     Bind,
     ConfigureQueue,
@@ -258,11 +259,13 @@ def decide_purge(state: State, meta: Meta, command: Purge) -> Decision:
     if command.only_backlog and (queue.scheduled or queue.delayed.messages or queue.parked.messages):
         return lambda: _purge_backlog(state, queue)
     stay = 0 if command.include_leased else queue.leased.messages
-    if queue.total == stay:
+    if queue.total == stay and (command.only_backlog or orphans_of(state, queue) is None):
         return Moved(0)
 
     def change() -> AnyReply:
         removed = queue.total - stay
+        if not command.only_backlog:
+            state.drop_cancelled_orphans(queue)
         removal.remove(state, queue, "all" if command.include_leased else "unleased", removal.PURGED)
         dead_letters.register_dead_letter_waits(state, queue)
         dead_letters.on_space_freed(state, queue)

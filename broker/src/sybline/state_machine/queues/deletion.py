@@ -67,6 +67,7 @@ def delete(state: State, queue: Queue, reason: str = removal.QUEUE_DELETED) -> N
     if state.version >= versions.DEFERRED_DROPS or queue not in state.overflowed:
         state.overflowed.pop(queue, None)
         removal.remove(state, queue, "all", reason)
+    state.drop_cancelled_orphans(queue)
     state.remove_queue(queue)
     state.waits.wake(ROUTES)
 

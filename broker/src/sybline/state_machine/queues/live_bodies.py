@@ -1,9 +1,9 @@
 """Finds the message bodies that the queues still need. Storage may delete all others.
 
-A body is live while any queue references it, or while it is the value of a job's result. All queues are scanned at one
-moment, because separate scans could miss a message that moves between queues. A dead body never becomes live again, so
-a stale result is safe. `runs_max` limits the number of runs (ranges of consecutive messages) in the result. This bounds
-the work, apart from a small cost per non-empty queue.
+A body is live while any queue references it, or while it is a job's result or a cancelled orphan. All queues are
+scanned at one moment, because separate scans could miss a message that moves between queues. A dead body never becomes
+live again, so a stale result is safe. `runs_max` limits the number of runs (ranges of consecutive messages) in the
+result. This bounds the work, apart from a small cost per non-empty queue.
 """
 
 from array import array
@@ -14,6 +14,7 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Final, NamedTuple
 
+from sybline.state_machine.cancelling import orphans
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import DueTimeTable
@@ -88,6 +89,7 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
             _scan_queue(queue, start, found)
     values = islice(state.results.values_between(start, found.end), found.runs_max + 1)
     found.add([(each.position, 1, each.size_bytes) for each in values])
+    found.add(list(islice(orphans.bodies_between(state, start, found.end), found.runs_max + 1)))
     streams = [
         (each.history, list(each.history.overlapping(start, end))) for each in queues if each.history is not None
     ]
@@ -112,7 +114,7 @@ def needs_body(state: State, start: int, end: int) -> bool:
                 _merge_streams([(queue.history, segments)], start, found)
             if found.parts:
                 return True
-    return any(state.results.values_between(start, end))
+    return any(state.results.values_between(start, end)) or any(orphans.bodies_between(state, start, end))
 
 
 def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import structs
 
 from sybline import limits
+from sybline.state_machine.cancelling import orphans
 from sybline.state_machine.commands import DiscardLost
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authorise
@@ -27,7 +28,7 @@ from sybline.state_machine.streams.history import StreamHistory
 from sybline.state_machine.streams.segments import IndexPage
 from sybline.util.ranges import Range, join_ranges, subranges_not_in_set
 
-RESULTS_NUMBER: Final = 0  # In place of a queue's number, it stands for the results of all queues.
+RESULTS_NUMBER: Final = 0  # In place of a queue's number, it stands for all results and cancelled orphans.
 
 
 def message_ids_in_log_range(queue: Queue, bodies: Range) -> list[Range]:
@@ -63,6 +64,8 @@ def decide_discard_lost(state: State, _meta: Meta, command: DiscardLost) -> Deci
     """Handle one batch of `sybline lost-messages --discard`."""
     if (rejected := authorise(state, command.caller, Action.MANAGE_CLUSTER, ())) is not None:
         return rejected
+    if command.number == RESULTS_NUMBER and any(any(orphans.bodies_between(state, *each)) for each in command.bodies):
+        return lambda: Moved(orphans.discard_lost(state, command.bodies))
     if command.number == RESULTS_NUMBER and state.results:
         return partial(results.discard_lost, state, command.bodies)
     if (queue := state.numbers.get(command.number)) is None:

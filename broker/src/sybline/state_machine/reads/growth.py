@@ -40,6 +40,7 @@ class GrowthReads:
             table_shares.REMEMBERED_ACKS: state.retries.cost,
             table_shares.PRODUCERS: len(state.producers),
             table_shares.CACHED_REPLIES: state.requests.cost,
+            table_shares.CANCELLATIONS: sum([each.cost for each in state.cancellations.values()]),
             table_shares.SESSIONS: len(state.sessions),
             table_shares.ENDED_SESSIONS: state.outside.count_revoked("")[1],
             table_shares.SCHEDULES: sum([each.schedules for each in state.vhosts.values()]),

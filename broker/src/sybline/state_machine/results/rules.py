@@ -7,13 +7,16 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from sybline import limits
+from sybline.state_machine.cancelling import rows as cancellations
 from sybline.state_machine.commands import Caller, ForgetResults, ResultWrite, StoreResults
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.permissions.access import authenticate, decide
 from sybline.state_machine.permissions.messages import UseJobs
+from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.replies import AnyReply, Moved, ResultsStored
 from sybline.state_machine.results.table import HASH_BYTES, NO_COUNTER, PREFIX_BYTES, Row, hash_owner
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.names import account_of
 from sybline.util.ranges import Range, join_ranges
 
 _COUNT_MAX: Final = (1 << 31) - 1
@@ -64,9 +67,14 @@ def find_result(state: State, hashed: bytes, may_read: Callable[[str], bool], no
         )
         if is_visible and (best is None or _may_replace(best, row.number, row.rank)):
             best = row
+    queue = "" if best is None else table.owners[best.owner][1]
+    ended_at = END if best is None or best.rank == Rank.RUNNING else best.position
+    if state.cancellations and (cancel := cancellations.find_for_result(state, hashed, may_read, queue, ended_at)):
+        until_ms = state.calendar.wall_ms_at(max(now_ms, cancel.at_ms + cancellations.ROW_KEPT_MS))
+        return FoundResult(cancel.queue, Rank.CANCELLED, 0, 0, 0, until_ms, account_of(cancel.user))
     if best is None:
         return None
-    queue, expires_at_ms = table.owners[best.owner][1], state.calendar.timer_to_wall(_kept_until_ms(state, best))
+    expires_at_ms = state.calendar.timer_to_wall(_kept_until_ms(state, best))
     return FoundResult(queue, Rank(best.rank), best.position, best.size_bytes, best.number, expires_at_ms)
 
 
@@ -110,7 +118,10 @@ def _store(state: State, vhost: int, write: ResultWrite, position: int, size: in
     table, owner, expires_ms = state.results, hash_owner((vhost, write.queue)), state.timer_ms + write.ttl_ms
     earlier = _find_kept(state, write.hashed, owner)
     origin = min(write.origin, position)  # One from the future would keep every later job from storing.
-    if is_stored := earlier is None or _may_replace(earlier, origin, write.rank, keeps_first=write.keeps_first):
+    is_stored = earlier is None or _may_replace(earlier, origin, write.rank, keeps_first=write.keeps_first)
+    if is_stored := is_stored and not cancellations.blocks_result(
+        state, vhost, write, is_failure=write.rank == Rank.FAILED
+    ):
         link = write.counter[:PREFIX_BYTES] or NO_COUNTER
         row = Row(2 * position, write.hashed, owner, expires_ms, origin, link, size, write.rank)
         table.append(row if origin or earlier is None else row._replace(number=earlier.number), (vhost, write.queue))
@@ -120,7 +131,7 @@ def _store(state: State, vhost: int, write: ResultWrite, position: int, size: in
     if not write.counter:
         return is_stored, 0
     counter = _find_kept(state, write.counter, owner)
-    count = (0 if counter is None else counter.number) + (write.add if earlier is None else 0)
+    count = (0 if counter is None else counter.number) + (write.add if earlier is None and is_stored else 0)
     count = max(-_COUNT_MAX, min(count, _COUNT_MAX))
     if counter is None:
         row = Row(2 * position + 1, write.counter, owner, expires_ms, count, NO_COUNTER, 0, 0)

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator
 from sybline import limits
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import login
+from sybline.state_machine.cancelling import rows as cancellations
+from sybline.state_machine.cancelling.tables import Cancellations
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues import error_budget, flow_control, ttl, uniqueness
@@ -72,6 +74,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         flow_control.sweep_buckets(state)
         uniqueness.delete_expired_keys(state)
         error_budget.trim(state)
+        cancellations.expire(state)
         results.expire(state)
         return Done()
 
@@ -89,6 +92,7 @@ def _due_times(state: State) -> Iterator[int]:
         yield lease[0]
     if unparking.has_parked_work(state) or state.busy_vhosts or error_budget.needs_trimming(state):
         yield state.now_ms
+    yield from map(Cancellations.next_due_ms, state.cancellations.values())
     deleting = () if state.is_expiry_suspended else (state.timers.expiries, state.timers.trims)
     for timers in (state.timers.delays, state.timers.schedules, state.timers.unique_keys, *deleting):
         if (due_ms := timers.next_due_ms()) is not None:

@@ -133,20 +133,20 @@ class KeyTable:
     def _on_rows_appended(self) -> None:
         """Handle rows that were appended to the last chunk."""
 
-    def insert(self, key: int, *values: Any) -> None:
-        """Add the row of one message that has none, at any key. A `DueTimeTable` must then index it."""
+    def insert(self, key: int, *values: Any, count: int = 1) -> None:
+        """Add the row of messages that have none, at any key. A `DueTimeTable` has `put` for this."""
         if key >= self.end:
-            self.append(key, 1, *values)
+            self.append(key, count, *values)
             return
         number = bisect_right(self._firsts, key, 1) - 1
         chunk = self._chunks[number]
         self.owner.mark_dirty()
         chunk.mark_dirty()
         at = bisect_left(chunk.columns[0], key)
-        for column, value in zip(chunk.columns, (key, 1, *values), strict=True):
+        for column, value in zip(chunk.columns, (key, count, *values), strict=True):
             column.insert(at, value)
         self._firsts[number] = min(self._firsts[number], key)
-        self.messages += 1
+        self.messages += count
         self._split_if_large(number)
 
     def _split_if_large(self, number: int) -> None:
@@ -321,10 +321,14 @@ class DueTimeTable(KeyTable):
         if (row := self.at(key)) is None:
             return False
         self.remove(key, key + 1)
-        self.insert(key, time_ms, *row[3:])
+        self.put(key, 1, time_ms, *row[3:])
+        return True
+
+    def put(self, key: int, count: int, time_ms: int, *values: Any) -> None:
+        """Add the row of messages that have none, at any key."""
+        self.insert(key, time_ms, *values, count=count)
         number = bisect_right(self._firsts, key) - 1
         self._index_due_time(number, min(self._chunks[number].columns[2]))
-        return True
 
     def _on_rows_appended(self) -> None:
         if (time_ms := min(self._chunks[-1].columns[2])) < self._chunks[-1].armed:

@@ -1,0 +1,55 @@
+"""What members and the workers of all frameworks share about cancelled jobs (ADR-0081)."""
+
+import json
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from sybline.amqp_codec.extensions import RECEIPT_HEADER
+
+# Of a retry or a link: the log position of the first message of its lineage, in decimal.
+LINEAGE_HEADER: Final = "x-sybline-lineage"
+ORIGIN_DIGITS_MAX: Final = 19
+# In the metadata of a consumer over gRPC, percent-encoded: why it cannot stop a running job, or nothing if it can.
+CANNOT_STOP_KEY: Final = "syb-cannot-stop"
+CANNOT_STOP_CHARACTERS_MAX: Final = 200
+# The cause of a cancelled orphan begins with this. Celery's workers of 0.11.0 store REVOKED for it too.
+_CAUSE: Final = "TaskRevokedError: cancelled by "
+
+
+class CancelNotice(NamedTuple):
+    """What a worker learns about a job that it holds."""
+
+    by: str
+    terminate: bool
+
+
+def origin_of(headers: Mapping[str, Any] | None, message_id: int = 0) -> int:
+    """Return the origin that the continuations of a delivery inherit, or 0 if it is not known.
+
+    A consumer over gRPC passes the id of the message. Over AMQP, the receipt has it.
+    """
+    inherited = str((headers or {}).get(LINEAGE_HEADER, ""))
+    if inherited.isdecimal() and len(inherited) <= ORIGIN_DIGITS_MAX:
+        return int(inherited)
+    parts = str((headers or {}).get(RECEIPT_HEADER, "")).split("-")
+    return message_id or (int(parts[1], 16) if parts[1:] else 0)
+
+
+def format_stamp(name: object, value: object) -> str:
+    """Return one value of a Celery stamp as the API takes it. Members apply this too, so it must not change."""
+    return f"{name}={value if isinstance(value, str) else json.dumps(value, sort_keys=True, default=str)}"
+
+
+def describe_canceller(user: str) -> str:
+    """Return what a history and a job's page say of a cancelled job."""
+    return f"Cancelled by {user}"
+
+
+def format_cause(user: str) -> str:
+    """Return the cause of a cancelled orphan."""
+    return _CAUSE + user
+
+
+def read_canceller(cause: str) -> str | None:
+    """Return who has cancelled an orphan, or None if it has another cause."""
+    return cause.removeprefix(_CAUSE) if cause.startswith(_CAUSE) else None

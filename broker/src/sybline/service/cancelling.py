@@ -1,0 +1,199 @@
+"""Cancels jobs for every adapter: it finds and reads their messages, proposes the command, and records it (F-26)."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from sybline import limits
+from sybline.delivery.job_records import RunRecord
+from sybline.delivery.rows import Row
+from sybline.errors import Overloaded
+from sybline.service.audit import ScanAudit
+from sybline.service.call import Call
+from sybline.service.consumers import ConsumerDirectory
+from sybline.service.context import ApiContext
+from sybline.service.gate import Gate
+from sybline.service.job_index import JobIndex
+from sybline.service.job_reader import FrameworkJobReader
+from sybline.service.message_content import MessageContent
+from sybline.service.scans import Scanner
+from sybline.service.validation import check_known_fields, invalid
+from sybline.state_machine.cancelling import identity
+from sybline.state_machine.cancelling.identity import JobIdentity
+from sybline.state_machine.commands import CancelJobs, FoundJob
+from sybline.state_machine.permissions.cancelling import CancelAnyJob, CancelJob
+from sybline.state_machine.queues.peeking import PeekedMessage
+from sybline.state_machine.replies import Delivery, JobsCancelled
+from sybline.state_machine.results.table import hash_key
+from sybline.state_machine.vhosts.names import QueueKey, name_of
+from sybline.v1 import queues_pb2 as pb
+
+_BATCH_JOBS: Final = 300  # A command cannot be interrupted, and each job takes about 40 us.
+_ROUNDS_MAX: Final = 5
+_NOT_STOPPED_MAX: Final = 20
+_AUDITED_MAX: Final = 10
+_NOT_ANNOUNCED: Final = "its worker has not said that it can stop jobs, which takes Sybline's package"
+type Accepts = Callable[[JobIdentity, Row], bool]
+type Response = pb.CancelJobsResponse | pb.CancelMatchingResponse
+
+
+class _Job(NamedTuple):
+    """A message that was read."""
+
+    found: FoundJob
+    home: QueueKey
+    record: RunRecord
+
+
+class Cancelling:
+    """The operations of one member."""
+
+    def __init__(self, api_context: ApiContext, gate: Gate, scanner: Scanner, directory: ConsumerDirectory) -> None:
+        self._machine, self._log, self._scanner = api_context.machine, api_context.log, scanner
+        self.gate, self.directory, self.counter = gate, directory, gate.multiplexer.jobs
+        self.index = JobIndex(api_context, scanner)
+        api_context.log.on_applied(self._on_applied)
+
+    async def cancel_jobs(self, call: Call, request: pb.CancelJobsRequest) -> bytes:
+        """Cancel jobs by their ids or stamps."""
+        check_known_fields(request, "request")
+        if not 0 < len(request.job_ids) + len(request.stamps) <= limits.CANCELLED_PER_CALL_MAX:
+            raise invalid("job_ids", "give 1 to {} job ids and stamps", limits.CANCELLED_PER_CALL_MAX)
+        if not all(request.job_ids):
+            raise invalid("job_ids", "a job id must not be empty")
+        if malformed := [each for each in request.stamps if "=" not in each]:
+            raise invalid("stamps", "the stamp {} is not of the form NAME=VALUE", malformed[0])
+        await self.gate.authorize_operation(call, CancelAnyJob())
+        digests = [
+            *(hash_key(call.caller.vhost, each) for each in request.job_ids),
+            *(identity.hash_stamp(call.caller.vhost, each) for each in request.stamps),
+        ]
+        audit = ScanAudit({"job_ids": request.job_ids[:_AUDITED_MAX], "stamps": request.stamps[:_AUDITED_MAX]})
+        change, wanted = (
+            Change(self, call, pb.CancelJobsResponse(), terminate=request.terminate, audit=audit),
+            set(digests),
+        )
+        await change.search(digests, lambda job, _: not wanted.isdisjoint(job.digests), has_rows=False)
+        return change.response.SerializeToString()
+
+    async def cancel_waiting(self, call: Call, name: str, key_digest: bytes) -> int:
+        """Cancel the waiting jobs with a unique key, and return how many there were."""
+        await self.gate.catch_up(call)
+        change, before = Change(self, call, pb.CancelJobsResponse(), terminate=False), -1
+        while before < change.response.cancelled:
+            before, queue = change.response.cancelled, call.caller.queue_key(name)
+            await change.cancel_messages(name, list(self._machine().list_waiting_with_key(queue, key_digest)))
+        return before
+
+    async def read(self, call: Call, name: str, ids: Iterable[int], accepts: Accepts) -> list[_Job]:
+        """Read those of these messages that a queue still has, and that the caller may cancel."""
+        machine, queue, jobs = self._machine(), call.caller.queue_key(name), list[_Job]()
+        if not machine.queue_number(queue):
+            return jobs
+        peeked = {each.position: each for id_ in sorted(ids) for each in machine.peek_one(queue, id_)}
+        homes = {id_: machine.home_of(queue, each.key) for id_, each in peeked.items()}
+        permitted = {
+            each for each in set(homes.values()) if not machine.decide(call.caller, CancelJob(name_of(each), name))
+        }
+        deliveries = [
+            Delivery(id_, 1, each.size_bytes, 0, 0) for id_, each in peeked.items() if homes[id_] in permitted
+        ]
+        async for read in self._scanner.bodies.read(queue, deliveries, within_s=call.remaining_s()):
+            for row in read.rows:
+                if accepts(job := identity.read_identity(call.caller.vhost, row.bodies, row.headers), row):
+                    record = self._begin_record(row.bodies, row.headers, row.routing.group, peeked[row.position])
+                    jobs.append(
+                        _Job(FoundJob(name, row.position, job.id, job.has_framework), homes[row.position], record)
+                    )
+        return jobs
+
+    def _begin_record(self, body: memoryview, headers: bytes, group: str, peeked: PeekedMessage | None) -> RunRecord:
+        job_id, copy = FrameworkJobReader().read_identity(body, headers)
+        record = RunRecord(MessageContent(body, headers, group).job(), job_id, group, "", copy, 0, 0, 0)
+        if peeked is not None:
+            record.failures = peeked.failures
+            record.started_ms = peeked.leased_ms and self._scanner.wall_time()(peeked.leased_ms)
+        return record
+
+    def _on_applied(self) -> None:
+        """Every member has these events. That of a consumer notifies it, and the leader records arrivals."""
+        machine = self._machine()
+        while machine.cancelled_leases:
+            self.gate.consumers.on_cancelled(machine.cancelled_leases.popleft())
+        while machine.cancelled_arrivals:
+            queue, body, headers, group, by = machine.cancelled_arrivals.popleft()
+            if self._log.status().role == "leader":
+                self.counter.on_cancelled(queue, self._begin_record(body, headers, group, None), by)
+
+
+class Change:
+    """The commands of one call."""
+
+    def __init__(
+        self, cancelling: Cancelling, call: Call, response: Response, *, terminate: bool, audit: ScanAudit | None = None
+    ) -> None:
+        self._cancelling, self._call, self._terminate, self._audit = cancelling, call, terminate, audit
+        self.response = response
+
+    async def cancel_messages(self, name: str, ids: Sequence[int]) -> bool:
+        """Cancel the jobs in messages of a queue. Return False, without a change, if the index needs another call."""
+        cancelling, call = self._cancelling, self._call
+        jobs = await cancelling.read(call, name, ids, lambda *_: True)
+        if any(each.record.started_ms and each.found.digest for each in jobs) and not await cancelling.index.catch_up(
+            call
+        ):
+            return False
+        reply = await self._commit(jobs)
+        # A running job publishes its retry before its ack. That is no further job.
+        if running := {jobs[number].found.digest for number, _ in reply.holders} - {b""}:
+            await Change(
+                cancelling, call, pb.CancelJobsResponse(), terminate=self._terminate, audit=self._audit
+            ).search(sorted(running), lambda job, row: job.id in running and identity.is_retry(row.bodies, row.headers))
+        return True
+
+    async def search(self, digests: Sequence[bytes], accepts: Accepts, *, has_rows: bool = True) -> None:
+        """Cancel what the index finds. Once the rows are stored, a further round finds what has come meanwhile."""
+        for _ in range(_ROUNDS_MAX):
+            is_last = has_rows
+            async for found in self._cancelling.index.find(self._call, digests, _BATCH_JOBS):
+                jobs = [
+                    job
+                    for name, ids in found.items()
+                    for job in await self._cancelling.read(self._call, name, ids, accepts)
+                ]
+                reply = await self._commit(jobs, () if has_rows else digests)
+                has_rows, is_last = True, is_last and len(reply.numbers) == len(jobs)
+            if is_last:
+                return
+        raise Overloaded("attempts to cancel jobs that keep moving between queues")
+
+    async def _commit(self, jobs: Sequence[_Job], digests: Sequence[bytes] = ()) -> JobsCancelled:
+        if not (jobs or digests):
+            return JobsCancelled((), ())
+        call, cancelling = self._call, self._cancelling
+        command = CancelJobs(call.caller, tuple(each.found for each in jobs), tuple(digests), self._terminate)
+        reply = await cancelling.gate.execute(call, command, self._audit)
+        assert isinstance(reply, JobsCancelled)
+        for number, holder in reply.holders:
+            jobs[number].record.worker = cancelling.directory.client_name(self._queue_of(jobs[number]), holder)
+        for job in map(jobs.__getitem__, reply.numbers):
+            cancelling.counter.on_cancelled(job.home, job.record, call.caller.account)
+        self.response.cancelled += len(reply.numbers)
+        self.response.running += len(reply.holders)
+        if self._terminate:
+            await self._explain_stops([(jobs[number], holder) for number, holder in reply.holders])
+        return reply
+
+    def _queue_of(self, job: _Job) -> QueueKey:
+        return self._call.caller.queue_key(job.found.queue)
+
+    async def _explain_stops(self, running: Sequence[tuple[_Job, bytes]]) -> None:
+        directory, response = self._cancelling.directory, self.response
+        reasons = {
+            queue: await directory.ask_why_not_stopped(self._call, queue)
+            for queue in {self._queue_of(job) for job, _ in running}
+        }
+        for job, holder in running:
+            if not (why := reasons[self._queue_of(job)].get(holder, _NOT_ANNOUNCED)):
+                response.stopped += 1
+            elif len(response.not_stopped) < _NOT_STOPPED_MAX:
+                response.not_stopped.append(f"Job {job.record.job_id or job.found.position} may run on: {why}.")
