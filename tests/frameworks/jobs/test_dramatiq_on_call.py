@@ -12,7 +12,7 @@ from playwright.async_api import expect
 from sybline.clock import SystemClock
 from tests.support import on_call
 from tests.support.browsers import chromium, open_page
-from tests.support.console_scene import log_in, serve_console
+from tests.support.console_scene import log_in, move_to, serve_console
 from tests.support.job_apps import serving_jobs
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -51,3 +51,14 @@ async def test_console_answers_the_four_questions(tmp_path: Path) -> None:
         await page.get_by_role("link", name="Jobs", exact=True).click()
         await page.get_by_role("link", name="1 retrying").click()
         await expect(page.locator(".preview")).to_contain_text("the partner is downat programs/dramatiq_shop.py:")
+
+        await move_to(page, "/search?q=queue:jobs state:failed")
+        await page.get_by_role("link", name="Failed jobs of jobs").click()
+        await expect(page.get_by_role("heading", level=1)).to_have_text("Failed jobs of jobs")
+        await page.get_by_role("link", name="send_invoice", exact=True).click()
+        await page.get_by_label("Largest tenants and jobs").get_by_role("link", name="KeyError").click()
+        await page.get_by_role("button", name="Retry matching").click()
+        await expect(page.get_by_role("dialog")).to_contain_text('Filter: job:send_invoice cause:"KeyError')
+        await page.get_by_role("dialog").get_by_label("Count").fill("1")
+        await page.get_by_role("dialog").get_by_role("button", name="Retry").click()
+        await expect(page.get_by_role("dialog").get_by_role("status")).to_contain_text("1 job retried.")

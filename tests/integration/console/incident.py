@@ -97,7 +97,7 @@ async def delete_the_flood(page: Page) -> None:
 async def select_the_mail_errors(page: Page) -> None:
     """Follow the section "Why did these fail?" in the console, up to the picture."""
     await page.get_by_role("link", name="Failed jobs", exact=True).click()
-    await expect(page.get_by_role("row", name="reports")).to_contain_text("14 rejected by a worker")
+    await expect(page.get_by_role("row", name="reports")).to_contain_text("12 ConnectionError")
     await page.get_by_role("link", name="reports", exact=True).click()
     await page.get_by_role("link", name="ConnectionError").click()
     await expect(page.get_by_text("All that match: 12.")).to_be_visible()

@@ -71,7 +71,14 @@ async def test_console_shows_scrubbing_and_lost_messages(page: Page) -> None:
 
 async def test_console_shows_member_failures_and_their_impact(page: Page, cluster: Cluster) -> None:
     heading, meaning = page.get_by_role("heading", level=1), page.locator(".verdict p")
+    await page.get_by_role("link", name="Members").click()
+    await page.get_by_text("Safe to stop").first.hover()
     cluster[3].kill()
+    dead = page.locator("article[data-ready=false]")
+    await expect(dead).to_contain_text(re.compile("Unreachable.*Replication lagunknown"))
+    await expect(page.get_by_role("status")).to_contain_text("member-3 is unreachable.")
+    await expect(page.get_by_text("Safe to stop", exact=True)).to_have_count(0)
+    await page.get_by_role("link", name="Overview").click()
     await expect(heading).to_have_text("member-3 is unreachable.")
     await expect(meaning).to_contain_text("no further failure")
     cluster[2].kill()

@@ -217,11 +217,11 @@ async def test_amqp_connection_is_listed_as_one_row_and_can_be_closed(page: Page
     await page.goto("/queues?name=orders")
     await expect(page.locator(".consumers tbody tr")).to_contain_text("AMQP")
     await page.get_by_role("link", name="Sessions").click()
-    await expect(page.get_by_role("row", name=f"(AMQP, {info.address})")).to_contain_text("2 of orders")
+    await expect(page.get_by_role("row", name=f"AMQP, {info.address}")).to_contain_text("2 of orders")
     await page.get_by_role("link", name="Connections").click()
     row = page.get_by_role("row", name=info.address)
     await expect(row.get_by_role("cell")).to_have_text(
-        [ADMIN, HOSTILE, info.address, "m1", "\N{EN DASH}", "2 of orders", "Close"]
+        [ADMIN, HOSTILE, info.address, "m1", "\N{EN DASH}", "2 of orders", "Close"], use_inner_text=True
     )
     await row.get_by_role("button", name="Close").click()
     await fill(page, "Close connection", "The connection closes within two seconds.")

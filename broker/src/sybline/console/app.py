@@ -134,7 +134,7 @@ class Console:
             "/first-queues": {"GET": operation(self._first_queue_page)},
             "/dead-letters": {"GET": operation(self._get_dead_letter_queues, query=(_ALL, _VHOST))},
             "/queue": {"GET": operation(self._get_queue, query=("name", _VHOST))},
-            "/job-queue": {"GET": operation(self._get_job_queue, query=("name", _VHOST))},
+            "/job-queue": {"GET": operation(self._get_job_queue, query=("name", "tenant", "brief", _VHOST))},
             "/retries": {"GET": operation(self._get_retries, query=("name", _VHOST))},
             "/call/Users/{change}": {"POST": operation(self._change_user, reads_body=True)},
             "/call/{service}/{method}": {"POST": operation(self._forward_rpc, reads_body=True)},

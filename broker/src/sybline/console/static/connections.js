@@ -4,7 +4,7 @@ import { count, filterBox, h, setText, table } from "./dom.js";
 import { update } from "./live.js";
 import { describeUnacked, endButton, watchSessions } from "./session_list.js";
 
-const COLUMNS = { User: "", Client: "wide", Address: "", Member: "wide", Channels: "", Unacked: "", "": "" };
+const COLUMNS = { User: "", Client: "wide", Address: "wide", Member: "wide", Channels: "", Unacked: "", "": "" };
 const CHANNEL_COLUMNS = { Channel: "n", Prefetch: "", Mode: "", Consumers: "n", Unacked: "n" };
 const MODES = { CHANNEL_MODE_CONFIRM: "confirm", CHANNEL_MODE_TRANSACTION: "transaction" };
 const SHOWN_MAX = 1000;
@@ -60,9 +60,9 @@ function drawRows(session, opened, redraw) {
   const row = h(
     "tr",
     { "data-key": session.id },
-    h("td", user, h("small.in", vhost)),
+    h("td", user, h("small.in", vhost), h("small.where.narrow", address)),
     h("td.wide", client),
-    h("td", address),
+    h("td.wide", address),
     h("td.wide", member),
     h("td", total ? toggle : total === 0 ? "none" : "–"),
     h("td", describeUnacked(session.held)),

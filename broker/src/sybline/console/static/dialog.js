@@ -165,6 +165,7 @@ export function ask({
 
   async function sendChange(attempt, method) {
     const response = await sendOnce(attempt, method, wantsAgain).catch((error) => {
+      if (hasChanged) error.message = `Only a part of the change was made. ${error.message}`;
       hasChanged ||= Boolean(error.cause);
       throw error;
     });

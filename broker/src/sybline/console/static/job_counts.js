@@ -31,9 +31,9 @@ export function examiner(shown, redraw, { namesTenants = true } = {}) {
     isStopped = false;
 
   async function examine(queue) {
-    const query = { name: queue.name, vhost: queue.vhost, brief: true },
-      ask = (what) => fetchData(what, query).catch(() => null); // It stays inexact.
-    const explained = namesTenants && queue.may_hold_tenants ? await ask("job-queue") : null,
+    const query = { name: queue.name, vhost: queue.vhost },
+      ask = (what, more) => fetchData(what, { ...query, ...more }).catch(() => null); // It stays inexact.
+    const explained = namesTenants && queue.may_hold_tenants ? await ask("job-queue", { brief: true }) : null,
       retries = mayHaveRetries(queue.jobs) && mayTry("PeekQueue", queue) && (await ask("retries"));
     known.set(keyOf(queue), { explained, ...retries });
     if (!isStopped) steadily(redraw);

@@ -6,7 +6,7 @@ import { follower, steadily } from "./live.js";
 import { deleteMatching, redriveMatching, runMatching } from "./matching.js";
 import { BODY_BYTES, messageList } from "./message_list.js";
 import { PLACES } from "./readers.js";
-import { callWhenFree, parseFilter, pathOfSearch, pathOfWideSearch, scan, term, without } from "./scan.js";
+import { callWhenFree, narrowed, parseFilter, pathOfSearch, pathOfWideSearch, scan, term, without } from "./scan.js";
 import { inWords, speaksOfJobs, t } from "./words.js";
 
 const PAGE = 50;
@@ -88,7 +88,8 @@ export function messageTable(name, onChange) {
   const isCurrent = (own) => own === request && section.isConnected;
 
   function append(found) {
-    steadily(() => list.append(found));
+    if (shown.length) list.append(found); // The page must not scroll along with "Show more".
+    else steadily(() => list.append(found));
     showActions();
   }
 
@@ -101,7 +102,14 @@ export function messageTable(name, onChange) {
     return [page.next === "0", shown.length ? `Oldest first. ${harmless}` : none];
   }
 
-  /** The same for a search, which may take many calls. */
+  /** Return the full names for a job's name without its module. A filter is exact, so that no deletion widens. */
+  async function completeJob(short) {
+    const { tallies } = await callWhenFree("CountMessages", { name, by: ["job"] }),
+      names = tallies[0].values.map(({ value }) => value);
+    return names.includes(short) ? [] : names.filter((each) => [".", ":"].some((dot) => each.endsWith(dot + short)));
+  }
+
+  /** As `peek` for a search, which may take many calls. */
   async function find(own) {
     let scanned = 0;
     own.page_size = pageSize;
@@ -116,6 +124,9 @@ export function messageTable(name, onChange) {
     const order = `${own.newest_first ? "Newest" : "Oldest"} first. ${harmless}`;
     if (!own.filter) return [isComplete, shown.length ? order : "The queue is empty."];
     if (!isComplete) return [false, `The ${own.newest_first ? "newest" : "first"} ${count(shown.length)} that match. There may be more.`];
+    const names = shown.length || !own.filter.job ? [] : await completeJob(own.filter.job);
+    if (names.length === 1 && isCurrent(own)) search(narrowed("job", names[0]));
+    if (names.length > 1) return [true, `Which job do you mean: ${names.join(", ")}?`];
     return [true, shown.length ? `All that match: ${count(shown.length)}.` : t`No message matches.`];
   }
 
