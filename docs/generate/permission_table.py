@@ -73,7 +73,6 @@ _OPERATIONS: Final[Mapping[str, Sequence[GuardedOperation]]] = {
         PerformAction(Action.CREATE_ROLE),
         PerformAction(Action.ASSIGN_ROLE),
     ],
-    "Change your own password": [PerformAction(Action.CHANGE_PASSWORD)],
     "Set another user's password": [*map(PerformAction, SET_PASSWORD_NEEDS)],
     "Publish with another user's `user_id`": [IMPERSONATE],
 }

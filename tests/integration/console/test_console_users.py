@@ -19,7 +19,7 @@ from tests.support.api_server import TOKEN_S, Api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.console_scene import administer, fill, log_in, move_to, serve_console
 from tests.support.issuer import Issuer
-from tests.support.python_client import connect
+from tests.support.python_client import connect, dead_letter_through_an_exchange
 from tests.support.schedules import occurrence
 from tests.support.waiting import wait_for
 
@@ -143,11 +143,11 @@ async def test_read_only_user_is_offered_no_change_in_any_virtual_host(page: Pag
     ):
         policy = vhosts_pb2.Policy(name="ttl", pattern="^x", definition='{"message-ttl": 1000}')
         await call("Vhosts.PutPolicy", vhosts_pb2.PutPolicyRequest(policy=policy), vhost="shop")
-        await broker.create_queue("orders", dead_letters=True)
+        await broker.create_queue("orders")
         await broker.publish("orders", b"job", headers=occurrence(api.log.now_ms()))
-        await (await broker.fetch("orders"))[0].reject()
+        await dead_letter_through_an_exchange(broker, payments=1)
     await log_in(page, "ann", "ann")
-    for path, name in (("policies", "ttl"), ("schedules", "nightly"), ("dead-letters", "orders")):
+    for path, name in (("policies", "ttl"), ("schedules", "nightly"), ("dead-letters", "failures")):
         await move_to(page, path)
         await expect(row := row_of(page, name)).to_be_visible()
         assert await row.get_by_role("button").count() == 0, path

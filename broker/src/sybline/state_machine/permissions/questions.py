@@ -21,6 +21,7 @@ BINDING_ACTIONS: Final = (Action.ADD_ROUTING_KEY, Action.DELETE_ROUTING_KEY)
 # What can be asked without a name.
 GENERAL_QUESTIONS: Final[Mapping[str, GuardedOperation]] = {
     **{each.value: privileges.Privilege(each.value, methodcaller("may", each)) for each in Action},
+    Action.CHANGE_PASSWORD.value: PerformAction(Action.CHANGE_PASSWORD),  # It needs no role.
     "ListEverything": privileges.LIST_EVERYTHING,
     "SeeCluster": privileges.SEE_CLUSTER,
     "SeeClients": privileges.SEE_CLIENTS,
