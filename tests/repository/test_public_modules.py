@@ -11,7 +11,7 @@ CONTRACTS = "accounts admin backups exchanges messaging mq queues results stream
 # A name leaves this table only with an upgrade step in the release notes.
 PINNED = {
     "sybline": "AccessError AckError AuthenticationError BatchPublishError Binding BlockingBroker BlockingConsumer "
-    "BlockingMessage BlockingPublisher Broker BrokerError ClosedError Confirmation Consumer "
+    "BlockingMessage BlockingPublisher Broker BrokerError CancelledJobs ClosedError Confirmation Consumer "
     "DeadLetter Death ExchangeInfo Headers Message "
     "PermissionDeniedError PublishError PublishKeywords QueueInfo RequestTimeoutError "
     "SendingPublisher Skipped TokenExpiredError UnavailableError connect "

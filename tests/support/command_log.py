@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.conventions.exchange_kinds import BY_QUEUE_NAME, FIRST_KINDS, KINDS
+from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consumer
@@ -29,6 +30,7 @@ from sybline.state_machine.commands import (
     BootstrapAdmin,
     Caller,
     CancelByKey,
+    CancelJobs,
     ChangeBatch,
     ChangeGroups,
     ChangePassword,
@@ -36,6 +38,7 @@ from sybline.state_machine.commands import (
     ChangeRoles,
     ChangeSchedule,
     ChooseSettings,
+    ClaimCancelled,
     ClaimOrphan,
     ClientIdentity,
     CloseSession,
@@ -67,6 +70,7 @@ from sybline.state_machine.commands import (
     EnqueueRun,
     Expressions,
     ForgetResults,
+    FoundJob,
     FreeKey,
     FreeLeasedKey,
     FreeUniqueKeys,
@@ -148,6 +152,7 @@ from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.replies import SessionOpened
+from sybline.state_machine.results.table import hash_key
 from sybline.state_machine.table_shares import SPARE_BYTES_SETTING
 from tests.support.delivery_options import changed_features, random_features, random_marks
 from tests.support.queue_definitions import declaration_of, random_definition, stream_declaration
@@ -541,9 +546,26 @@ class CommandLog:
             )
         )
 
+    def _cancel_jobs(self, caller: Caller, queue: str, frame: EnqueueFrame) -> AnyCommand:
+        rng, digest = self._rng, hash_key(caller.vhost, self._rng.choice("ab"))
+        jobs = tuple(FoundJob(queue, each, digest, True) for each in self._some_positions())
+        orphans = self._machine.find_cancelled_orphans(caller.queue_key(queue), 1 << 62, 3)
+        step = rng.choice(("claim", "done", "release"))
+        continued = {"task": "t", "id": rng.choice("ab"), "retries": rng.randrange(2)}
+        continued |= rng.choice(({}, {LINEAGE_HEADER: str(rng.choice((1, 1 << 40)))}))
+        return rng.choice(
+            (
+                CancelJobs(caller, jobs, (digest,), terminate=False),
+                ClaimCancelled(caller, queue, tuple(each.position for each in orphans), step),
+                replace(frame, headers=join_headers([(sum(run.count for run in frame.runs), header_set(continued))])),
+            )
+        )
+
     def _use_keys_and_group_limits(self, caller: Caller, queue: str) -> AnyCommand:
         rng, frame = self._rng, self._publish_frame()
         assert isinstance(frame, EnqueueFrame)
+        if self._machine.version >= CancelJobs.since and rng.random() < 0.3:
+            return self._cancel_jobs(caller, queue, frame)
         keys = rng.choices(("", "u", "v", "w"), k=sum(run.count for run in frame.runs))
         options = {"unique_until": ("", "delivery", "ack"), "unique_for_ms": (0, 3_000), "group_rate_limit": (0, 0, 1)}
         own = {"paused": (False, False, True), "rate_limit": (0, 0, 2), "max_unacked": (0, 2)}

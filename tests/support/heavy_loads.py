@@ -329,6 +329,8 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.FreeLeasedKey(root, "q", bytes(16)))
         log.apply(c.ClaimOrphan(root, "q", 1, is_done=False))
         log.apply(c.RunNow(root, "q", ()))
+        log.apply(c.CancelJobs(root, (), (bytes(16),), terminate=False))
+        log.apply(c.ClaimCancelled(root, "q", (1,), "claim"))
         log.apply(c.Reschedule(root, "q", (), 1))
         log.apply(c.FreeUniqueKeys(root, "q", ()))
         log.apply(c.MarkHeld(root, "q", ()))

@@ -1,10 +1,7 @@
 """What members and the workers of all frameworks share about cancelled jobs (ADR-0081)."""
 
 import json
-from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
-
-from sybline.amqp_codec.extensions import RECEIPT_HEADER
+from typing import Final, NamedTuple
 
 # Of a retry or a link: the log position of the first message of its lineage, in decimal.
 LINEAGE_HEADER: Final = "x-sybline-lineage"
@@ -21,18 +18,6 @@ class CancelNotice(NamedTuple):
 
     by: str
     terminate: bool
-
-
-def origin_of(headers: Mapping[str, Any] | None, message_id: int = 0) -> int:
-    """Return the origin that the continuations of a delivery inherit, or 0 if it is not known.
-
-    A consumer over gRPC passes the id of the message. Over AMQP, the receipt has it.
-    """
-    inherited = str((headers or {}).get(LINEAGE_HEADER, ""))
-    if inherited.isdecimal() and len(inherited) <= ORIGIN_DIGITS_MAX:
-        return int(inherited)
-    parts = str((headers or {}).get(RECEIPT_HEADER, "")).split("-")
-    return message_id or (int(parts[1], 16) if parts[1:] else 0)
 
 
 def format_stamp(name: object, value: object) -> str:

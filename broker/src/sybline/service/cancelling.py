@@ -1,6 +1,6 @@
 """Cancels jobs for every adapter: it finds and reads their messages, proposes the command, and records it (F-26)."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from sybline import limits
@@ -12,7 +12,7 @@ from sybline.service.call import Call
 from sybline.service.consumers import ConsumerDirectory
 from sybline.service.context import ApiContext
 from sybline.service.gate import Gate
-from sybline.service.job_index import JobIndex
+from sybline.service.job_index import Hits, JobIndex
 from sybline.service.job_reader import FrameworkJobReader
 from sybline.service.message_content import MessageContent
 from sybline.service.scans import Scanner
@@ -21,7 +21,6 @@ from sybline.state_machine.cancelling import identity
 from sybline.state_machine.cancelling.identity import JobIdentity
 from sybline.state_machine.commands import CancelJobs, FoundJob
 from sybline.state_machine.permissions.cancelling import CancelAnyJob, CancelJob
-from sybline.state_machine.queues.peeking import PeekedMessage
 from sybline.state_machine.replies import Delivery, JobsCancelled
 from sybline.state_machine.results.table import hash_key
 from sybline.state_machine.vhosts.names import QueueKey, name_of
@@ -33,15 +32,16 @@ _NOT_STOPPED_MAX: Final = 20
 _AUDITED_MAX: Final = 10
 _NOT_ANNOUNCED: Final = "its worker has not said that it can stop jobs, which takes Sybline's package"
 type Accepts = Callable[[JobIdentity, Row], bool]
+type _Described = dict[int, tuple[FoundJob, RunRecord]]  # By the id of a message.
 type Response = pb.CancelJobsResponse | pb.CancelMatchingResponse
 
 
 class _Job(NamedTuple):
-    """A message that was read."""
+    """A message that can be cancelled."""
 
     found: FoundJob
-    home: QueueKey
     record: RunRecord
+    home: QueueKey
 
 
 class Cancelling:
@@ -63,16 +63,14 @@ class Cancelling:
         if malformed := [each for each in request.stamps if "=" not in each]:
             raise invalid("stamps", "the stamp {} is not of the form NAME=VALUE", malformed[0])
         await self.gate.authorize_operation(call, CancelAnyJob())
-        digests = [
-            *(hash_key(call.caller.vhost, each) for each in request.job_ids),
-            *(identity.hash_stamp(call.caller.vhost, each) for each in request.stamps),
-        ]
+        job_ids = {hash_key(call.caller.vhost, each): each for each in request.job_ids}
+        digests = [*job_ids, *(identity.hash_stamp(call.caller.vhost, each) for each in request.stamps)]
         audit = ScanAudit({"job_ids": request.job_ids[:_AUDITED_MAX], "stamps": request.stamps[:_AUDITED_MAX]})
         change, wanted = (
             Change(self, call, pb.CancelJobsResponse(), terminate=request.terminate, audit=audit),
             set(digests),
         )
-        await change.search(digests, lambda job, _: not wanted.isdisjoint(job.digests), has_rows=False)
+        await change.search(digests, lambda job, _: not wanted.isdisjoint(job.digests), job_ids, has_rows=False)
         return change.response.SerializeToString()
 
     async def cancel_waiting(self, call: Call, name: str, key_digest: bytes) -> int:
@@ -84,35 +82,28 @@ class Cancelling:
             await change.cancel_messages(name, list(self._machine().list_waiting_with_key(queue, key_digest)))
         return before
 
-    async def read(self, call: Call, name: str, ids: Iterable[int], accepts: Accepts) -> list[_Job]:
-        """Read those of these messages that a queue still has, and that the caller may cancel."""
-        machine, queue, jobs = self._machine(), call.caller.queue_key(name), list[_Job]()
+    async def read(
+        self, call: Call, name: str, ids: Iterable[int], accepts: Accepts, known: _Described | None = None
+    ) -> list[_Job]:
+        """Return those of these messages that a queue still has, and that the caller may cancel."""
+        machine, queue, described = self._machine(), call.caller.queue_key(name), dict(known or {})
         if not machine.queue_number(queue):
-            return jobs
+            return []
         peeked = {each.position: each for id_ in sorted(ids) for each in machine.peek_one(queue, id_)}
         homes = {id_: machine.home_of(queue, each.key) for id_, each in peeked.items()}
-        permitted = {
-            each for each in set(homes.values()) if not machine.decide(call.caller, CancelJob(name_of(each), name))
-        }
-        deliveries = [
-            Delivery(id_, 1, each.size_bytes, 0, 0) for id_, each in peeked.items() if homes[id_] in permitted
-        ]
+        denied = {each for each in set(homes.values()) if machine.decide(call.caller, CancelJob(name_of(each), name))}
+        peeked = {id_: each for id_, each in peeked.items() if homes[id_] not in denied}
+        deliveries = [Delivery(id_, 1, each.size_bytes, 0, 0) for id_, each in peeked.items() if id_ not in described]
         async for read in self._scanner.bodies.read(queue, deliveries, within_s=call.remaining_s()):
             for row in read.rows:
                 if accepts(job := identity.read_identity(call.caller.vhost, row.bodies, row.headers), row):
-                    record = self._begin_record(row.bodies, row.headers, row.routing.group, peeked[row.position])
-                    jobs.append(
-                        _Job(FoundJob(name, row.position, job.id, job.has_framework), homes[row.position], record)
-                    )
+                    found = FoundJob(name, row.position, job.id, job.has_framework)
+                    described[row.position] = found, _begin_record(row.bodies, row.headers, row.routing.group)
+        jobs = [_Job(*described[id_], homes[id_]) for id_ in peeked if id_ in described]
+        for found, record, _ in jobs:
+            record.failures, leased_ms = peeked[found.position].failures, peeked[found.position].leased_ms
+            record.started_ms = leased_ms and self._scanner.wall_time()(leased_ms)
         return jobs
-
-    def _begin_record(self, body: memoryview, headers: bytes, group: str, peeked: PeekedMessage | None) -> RunRecord:
-        job_id, copy = FrameworkJobReader().read_identity(body, headers)
-        record = RunRecord(MessageContent(body, headers, group).job(), job_id, group, "", copy, 0, 0, 0)
-        if peeked is not None:
-            record.failures = peeked.failures
-            record.started_ms = peeked.leased_ms and self._scanner.wall_time()(peeked.leased_ms)
-        return record
 
     def _on_applied(self) -> None:
         """Every member has these events. That of a consumer notifies it, and the leader records arrivals."""
@@ -122,7 +113,24 @@ class Cancelling:
         while machine.cancelled_arrivals:
             queue, body, headers, group, by = machine.cancelled_arrivals.popleft()
             if self._log.status().role == "leader":
-                self.counter.on_cancelled(queue, self._begin_record(body, headers, group, None), by)
+                self.counter.on_cancelled(queue, _begin_record(body, headers, group), by)
+
+
+def _begin_record(body: memoryview, headers: bytes, group: str) -> RunRecord:
+    job_id, copy = FrameworkJobReader().read_identity(body, headers)
+    return RunRecord(MessageContent(body, headers, group).job(), job_id, group, "", copy, 0, 0, 0)
+
+
+def _describe(name: str, hits: Hits, job_ids: Mapping[bytes, str]) -> _Described:
+    """Return what the index and the request say of the messages that were found by their job's id."""
+    return {
+        id_: (
+            FoundJob(name, id_, digest, kind.has_framework),
+            RunRecord(kind.name, job_ids[digest], kind.group, "", (0, 0), 0, 0, 0),
+        )
+        for id_, (digest, kind) in hits.items()
+        if kind is not None and digest in job_ids
+    }
 
 
 class Change:
@@ -147,18 +155,24 @@ class Change:
         if running := {jobs[number].found.digest for number, _ in reply.holders} - {b""}:
             await Change(
                 cancelling, call, pb.CancelJobsResponse(), terminate=self._terminate, audit=self._audit
-            ).search(sorted(running), lambda job, row: job.id in running and identity.is_retry(row.bodies, row.headers))
+            ).search(
+                sorted(running), lambda job, row: job.id in running and identity.is_retry(row.bodies, row.headers), {}
+            )
         return True
 
-    async def search(self, digests: Sequence[bytes], accepts: Accepts, *, has_rows: bool = True) -> None:
+    async def search(
+        self, digests: Sequence[bytes], accepts: Accepts, job_ids: Mapping[bytes, str], *, has_rows: bool = True
+    ) -> None:
         """Cancel what the index finds. Once the rows are stored, a further round finds what has come meanwhile."""
         for _ in range(_ROUNDS_MAX):
             is_last = has_rows
             async for found in self._cancelling.index.find(self._call, digests, _BATCH_JOBS):
                 jobs = [
                     job
-                    for name, ids in found.items()
-                    for job in await self._cancelling.read(self._call, name, ids, accepts)
+                    for name, hits in found.items()
+                    for job in await self._cancelling.read(
+                        self._call, name, hits, accepts, _describe(name, hits, job_ids)
+                    )
                 ]
                 reply = await self._commit(jobs, () if has_rows else digests)
                 has_rows, is_last = True, is_last and len(reply.numbers) == len(jobs)

@@ -8,19 +8,23 @@ import asyncio
 import struct
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
-from sybline.delivery.rows import split_rows
+from sybline.delivery.rows import Row, split_rows
 from sybline.errors import Overloaded
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
+from sybline.service.job_reader import FrameworkJobReader
 from sybline.service.scans import Scanner, plan_reads
 from sybline.state_machine.cancelling.identity import read_identity
 from sybline.state_machine.queues.scanning import Selection
 from sybline.state_machine.vhosts.names import QueueKey
 
-_ENTRY: Final = struct.Struct("<4sIQ")  # The start of a digest, the number of a queue, and the id of a message.
-_BUCKET_MASK: Final = 0x0F  # With 12 bits, a search among a million jobs scans 4 KiB.
+# The start of a digest, the number of a queue, the id of a message, and the number of its `JobKind`.
+_ENTRY: Final = struct.Struct("<8sIQH")
+_KINDS_MAX: Final = 20_000
+_READER: Final = FrameworkJobReader()
+_BUCKET_MASK: Final = 0x0F  # With 12 bits, a search among a million jobs scans 5 KiB.
 _SLICE_MESSAGES: Final = 500
 _BUILDING_SHARE: Final = 0.5  # Of a call's time.
 _RETRY_S: Final = 0.05
@@ -29,19 +33,42 @@ INDEX_IDLE_S: Final = 3_600.0
 _STALE_MESSAGES: Final = 100_000  # Beyond as many again as the queues have.
 
 
+class JobKind(NamedTuple):
+    """What many jobs share. With it, a job can be cancelled by its id without reading its whole log entry."""
+
+    name: str
+    group: str
+    has_framework: bool
+
+
+type Hits = dict[int, tuple[bytes, JobKind | None]]  # By the id of a message, with the digest that it was found by.
+
+
 class _Index:
     """That of one virtual host."""
 
     def __init__(self) -> None:
         self.buckets: defaultdict[int, bytearray] = defaultdict(bytearray)
         self.ends: dict[int, int] = {}  # By the number of a queue: the sort key from which it is not indexed.
+        self.kinds: list[JobKind | None] = [None]
+        self._numbers: dict[tuple[str, str, bool], int] = {}
         self.messages = 0
         self.used_s = 0.0
         self.lock = asyncio.Lock()
 
-    def find(self, digest: bytes) -> Iterator[tuple[int, int]]:
+    def add(self, vhost: int, number: int, row: Row) -> None:
+        job, kind = read_identity(vhost, row.bodies, row.headers), 0
+        if job.id and (name := _READER.name_first_copy(row.bodies, row.headers)) is not None:
+            kind = self._numbers.get(fields := (name, row.routing.group, job.has_framework), 0)
+            if not kind and len(self.kinds) < _KINDS_MAX:
+                kind = self._numbers[fields] = len(self.kinds)
+                self.kinds.append(JobKind(*fields))
+        for digest in job.digests:
+            self.buckets[_bucket_of(digest)] += _ENTRY.pack(digest, number, row.position, kind)
+
+    def find(self, digest: bytes) -> Iterator[tuple[int, int, int]]:
         bucket, at = self.buckets.get(_bucket_of(digest), b""), -1
-        while (at := bucket.find(digest[:4], at + 1)) >= 0:
+        while (at := bucket.find(digest[:8], at + 1)) >= 0:
             if not at % _ENTRY.size:
                 yield _ENTRY.unpack_from(bucket, at)[1:]
 
@@ -80,7 +107,7 @@ class JobIndex:
         if not self._machine().queue_number(queue):
             return
         bounds = self._machine().scan_bounds(queue)._replace(scheduled=0)  # One that becomes due gets a later key.
-        number, buckets, vhost = bounds.number, index.buckets, call.caller.vhost
+        number, vhost = bounds.number, call.caller.vhost
         while (start := index.ends.get(number, 0)) < bounds.end and self._machine().queue_number(queue) == number:
             listed, end = self._machine().scan(queue, bounds, start, Selection(), _SLICE_MESSAGES)
             if len(listed) == _SLICE_MESSAGES and self._context.room.is_near_limit():
@@ -88,24 +115,23 @@ class JobIndex:
             for deliveries in plan_reads(listed):
                 async for read in self._scanner.bodies.read(queue, deliveries, within_s=call.remaining_s()):
                     for row in read.rows if len(read.rows) == read.messages else split_rows(read.rows):
-                        for digest in read_identity(vhost, row.bodies, row.headers).digests:
-                            buckets[_bucket_of(digest)] += _ENTRY.pack(digest, number, row.position)
+                        index.add(vhost, number, row)
                 await self._scanner.wait_for_turn()
             index.ends[number] = end
             index.messages += len(listed)
 
-    async def find(self, call: Call, digests: Iterable[bytes], most: int) -> AsyncIterator[dict[str, list[int]]]:
-        """Yield the ids of up to `most` messages at a time, by queue. They may have left, or have other digests."""
+    async def find(self, call: Call, digests: Iterable[bytes], most: int) -> AsyncIterator[dict[str, Hits]]:
+        """Yield up to `most` messages at a time, by queue. They may have left it."""
         if (index := await self.catch_up(call)) is None:
             raise Overloaded("the time of one call for indexing a backlog by job id", retry_after_s=_RETRY_S)
-        found, count = defaultdict[str, list[int]](list), 0
+        found, count = defaultdict[str, Hits](dict), 0
         for digest in digests:
-            for number, message_id in index.find(digest):
+            for number, message_id, kind in index.find(digest):
                 if name := self._machine().queue_with_number(number, call.caller.vhost):
-                    found[name].append(message_id)
+                    found[name][message_id] = digest, index.kinds[kind]
                 if (count := count + 1) % most == 0:
                     yield found
-                    found = defaultdict(list)
+                    found = defaultdict(dict)
                     await self._scanner.wait_for_turn()
         yield found
 

@@ -58,6 +58,11 @@ class FrameworkJobReader:
             return False
         return bool(_RETRY.search(bodies) or _WAITED.search(bodies))
 
+    def name_first_copy(self, body: memoryview, headers: bytes) -> str | None:
+        """Return a job's name, or None if the message may be a retry."""
+        may_be_retry = _RETRY.search(headers) or (body and body[0] == _JSON_START and _RETRY.search(body))
+        return None if may_be_retry else self.read_start(body, headers)[0]
+
     def read_identity(self, body: memoryview, headers: bytes) -> tuple[str, Copy]:
         content = MessageContent(body, headers, "")
         return content.job_id(), _read_copy(content)

@@ -48,7 +48,7 @@ ENDED_SESSIONS: Final = TableShare("ended sessions", 370, 3_000, 3, lambda: limi
 GROUP_RATES: Final = TableShare("group rate states", 400, 5_000, 4)
 SCHEDULES: Final = TableShare("schedules", 600, 2_500, 5, lambda: limits.SCHEDULES_MAX)
 DELETED_RANGES: Final = TableShare("deleted unacked ranges", 130, 2_000, 1)
-CANCELLATIONS: Final = TableShare("cancellations", 50, 14_000, 6)
+CANCELLATIONS: Final = TableShare("cancellations", 50, 13_000, 6)
 ORPHANS: Final = TableShare("orphans", 250, 2_000, 1)
 
 REJECTING: Final = (

@@ -4,7 +4,7 @@ import json
 
 from sybline.amqp_codec.extensions import CALLS_EXCHANGE, CANCELS_QUEUE, ORPHANS_QUEUE, orphan_arguments
 from sybline.client.job_views.cancelling import build_cancel_requests
-from sybline.jobs.cancelling import origin_of
+from sybline.jobs.origins import origin_of
 from sybline.v1 import queues_pb2 as pb
 from tests.support.amqp import Amqp, Channel
 from tests.unit.broker.amqp.steps import counts, take, until, with_queue

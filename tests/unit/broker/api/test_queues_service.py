@@ -240,6 +240,7 @@ async def test_purge_keeps_unacked_messages_by_default(client: Client, call: Cal
         ("RescheduleMessages", {"ids": [1], "delay_ms": 1}, "PurgeQueue"),
         ("RunMatching", {"all": True}, "PeekQueue"),
         ("PurgeMatching", {"filter": pb.MessageFilter(group="a")}, "PeekQueue"),
+        ("CancelMatching", {"filter": pb.MessageFilter(group="a")}, "PeekQueue"),
         ("RedriveMatching", {"filter": pb.MessageFilter(group="a")}, "RedriveQueue"),
     ],
 )

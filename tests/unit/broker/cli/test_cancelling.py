@@ -43,7 +43,7 @@ async def test_cancelled_job_shows_on_its_page_in_the_history_and_as_its_result(
         return (await broker.job_history("q", outcomes=["cancelled"])).runs
 
     [run] = await wait_until(list_runs, what="the history has the job")
-    assert (run.job, run.job_id, run.error) == ("shop.invoice", "b", "Cancelled by sybline")
+    assert (run.name, run.id, run.error) == ("shop.invoice", "b", "Cancelled by sybline")
     await send(broker, "b")
     assert (await broker.job_info("q", "b")).state == "waiting"
     assert await broker.get_result("b") is None

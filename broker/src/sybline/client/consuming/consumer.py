@@ -172,7 +172,7 @@ class Consumer:
             try:
                 await handlers.handle_async(message, handle, on_error, self.subscription.backoff)
             except asyncio.CancelledError:
-                if message.id in stops or task.cancelling() != 1:  # Not only its job was terminated.
+                if message.id in stops or not message.is_cancelled or task.cancelling() != 1:  # The run itself ends.
                     raise
                 message.ack()
             finally:

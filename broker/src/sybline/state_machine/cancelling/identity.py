@@ -19,7 +19,7 @@ from sybline.util.text import as_text
 
 _CELERY_ID: Final = re.compile(rb"\x04taskS\0\0\0[^\0]+\x02idS\0\0\0([\x01-\x7f])")  # Most jobs take this shortcut.
 _TABLE: Final = b"F\0"  # The start of a nested AMQP table, which may have an id of its own.
-_STAMPS: Final = b"\x06stampsF"
+_STAMPS: Final = re.compile(rb"\x06stampsF(?!\0\0\0\0)")  # Most tasks have an empty table.
 _ORIGIN: Final = LINEAGE_HEADER.encode()
 _STRING: Final = rb'("(?:[^"\\]|\\.)*+")'
 _ID_IN_BODY: Final = re.compile(
@@ -52,7 +52,7 @@ def read_identity(vhost: int, body: memoryview, stored: bytes) -> JobIdentity:
         job_id, has_framework = stored[at : at + found[1][0]], True
     else:
         job_id, has_framework = _find_id(body, stored)
-    stamps = _read_stamps(vhost, stored) if _STAMPS in stored else ()
+    stamps = _read_stamps(vhost, stored) if _STAMPS.search(stored) else ()
     return JobIdentity(job_id and hash_key(vhost, job_id.decode(errors="replace")), stamps, has_framework)
 
 
