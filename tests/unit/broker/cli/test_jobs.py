@@ -78,7 +78,7 @@ async def test_printed_remedy_ends_the_wait(broker, typed, cause, sentence, valu
         await send(broker, "shop", each)
     async with broker.consume("shop", prefetch=10) as consumer:
         held = [await consumer.receive()] if value else []
-        wait = (await read(typed, ""))["queues"][1]["waits"][0]
+        [wait] = (each for each in (await read(typed, ""))["queues"][1]["waits"] if each["kind"] != "no_worker")
         assert wait["text"].endswith(sentence)
         remedy = wait["remedy"].removeprefix("sybline ").replace(" N", f" {value}").replace("RATE", value)
         assert (await typed(remedy))[0] == 0

@@ -152,5 +152,5 @@ def _format_waits(rows: Sequence[_Row]) -> Iterator[str]:
         if row["omitted_tenants"]:
             more = format_count(row["omitted_tenants"], "more tenant")
             yield from ("", escape_controls(f"{row['queue']}: Pauses or limits hold back {more}."))
-    if held[_QUEUES_EXPLAINED:]:
-        yield from ("", "Jobs also wait in further queues; `sybline jobs QUEUE` says why.")
+    if others := len(held[_QUEUES_EXPLAINED:]):
+        yield from ("", f"Jobs wait in at least {format_count(others, 'more queue')}; `sybline jobs QUEUE` says why.")

@@ -71,6 +71,8 @@ function drawRemedy(queue, wait) {
 /** Return the items of a `ul.waits` for a queue {name, vhost, waits, omitted_tenants}. The member gives the reasons. */
 export function drawWaits({ waits, omitted_tenants: omitted, ...queue }) {
   const more = `Pauses or limits hold back ${count(omitted)} more ${omitted === 1 ? "tenant" : "tenants"}.`,
-    drawWait = (wait) => h("li", { "data-key": `${wait.kind} ${wait.tenant}` }, h("span", wait.text), drawRemedy(queue, wait));
-  return [waits.map(drawWait), omitted > 0 && h("li", h("span", more), h("span.advice", "Search the queue for one."))];
+    advice = h("span.advice", "To see why, search the queue for tenant:NAME.");
+  const drawWait = (wait) =>
+    h("li", { "data-key": `${wait.kind} ${wait.tenant}` }, h("span", wait.text), drawRemedy(queue, wait));
+  return [...waits.map(drawWait), omitted > 0 && h("li", h("span", more), advice)];
 }
