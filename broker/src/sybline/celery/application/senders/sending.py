@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from contextvars import ContextVar
 from functools import cached_property, partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from celery import Celery
 from celery.app.amqp import task_message
@@ -39,6 +39,9 @@ from sybline.client.amqp_workers.failover import CONNECT_S
 from sybline.client.amqp_workers.producers import ProducerPool
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 from sybline.util.signatures import read_signature
+
+if TYPE_CHECKING:
+    from sybline.client.amqp_workers.tunnel import Tunnel
 
 _PARAMETERS: Final = tuple(read_signature(Celery.send_task).parameters)[2:]
 _outgoing: ContextVar[OutgoingTask | None] = ContextVar("outgoing", default=None)
@@ -151,6 +154,12 @@ class _Amqp(Extension):
     @cached_property
     def sybline_producers(self) -> ProducerPool:
         return ProducerPool()
+
+    @cached_property
+    def sybline_tunnel(self) -> Tunnel:
+        from sybline.celery.application.tunnels import create_tunnel  # It imports protobuf, which is slow.
+
+        return create_tunnel(self.app)
 
     @property
     def producer_pool(self) -> Any:

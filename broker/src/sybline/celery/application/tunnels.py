@@ -1,0 +1,56 @@
+"""Gives the tunnel to the API its connections, with an application's URLs, login and TLS settings (ADR-0081)."""
+
+from functools import partial
+from typing import Any
+
+from amqp import Connection, Message
+
+from sybline.amqp_codec.extensions import CALLS_EXCHANGE
+from sybline.celery.channels import uses_amqp
+from sybline.client.amqp_workers.failover import CONNECT_S, Send, SendTimeoutError
+from sybline.client.amqp_workers.tunnel import Tunnel, require_calls
+from sybline.jobs.support import UnsupportedBrokerError
+
+
+def create_tunnel(app: Any) -> Tunnel:
+    """Return a tunnel, which connects at its first call. That raises UnsupportedBrokerError if the broker has none."""
+    return Tunnel(partial(_KombuLink, app), Connection.recoverable_connection_errors)
+
+
+class _KombuLink:
+    def __init__(self, app: Any, timeout_s: float) -> None:
+        self._kombu = app.connection_for_write(heartbeat=0, transport_options={"confirm_publish": False})
+        self._returned: list[tuple[int, bytes]] = []
+        if not uses_amqp(self._kombu):
+            raise UnsupportedBrokerError(f"this needs an amqp:// broker, not {self._kombu.as_uri()}")
+        try:
+            self._open(timeout_s)
+        except BaseException as error:  # No interruption may leave the socket open.
+            self.abandon()
+            if isinstance(error, SendTimeoutError):
+                raise TimeoutError("no member has completed a login in time") from None
+            raise
+
+    def _open(self, timeout_s: float) -> None:
+        with Send(max(timeout_s, CONNECT_S)):  # A short wait for a result must still leave time for a login.
+            self._connection = self._kombu.ensure_connection(max_retries=0, reraise_as_library_errors=False).connection
+            self._channel = self._connection.channel()
+        self.address: str = self._connection.address
+        self._channel.events["basic_return"].add(self._on_return)
+        try:
+            require_calls(self._connection.server_properties)
+        except ConnectionError as error:  # A caller learns it at once. A job's end sees the cause, and so waits.
+            raise UnsupportedBrokerError(str(error)) from error
+
+    def _on_return(self, error: Any, _exchange: str, _key: str, message: Any) -> None:
+        self._returned.append((error.reply_code, bytes(message.body or b"")))
+
+    def request(self, method: str, body: bytes, timeout_s: float) -> tuple[int, bytes]:
+        with Send():  # It leaves a silent member as early as the send of a task does.
+            self._channel.basic_publish(Message(body), CALLS_EXCHANGE, method, timeout=timeout_s)
+            while not self._returned:
+                self._connection.drain_events(timeout_s)
+        return self._returned.pop()
+
+    def abandon(self) -> None:
+        self._kombu.collect()
