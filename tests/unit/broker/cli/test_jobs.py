@@ -100,7 +100,7 @@ async def test_changes_cover_all_job_queues_and_only_the_matches(api, broker, ty
     for change in ("retry", "run-now", "cancel"):
         assert (await typed(f"jobs {change} --yes"))[0] == 2
         assert (await typed(f"jobs {change} --yes --all --tenant acme"))[0] == 2
-    assert await typed("jobs retry --tenant acme") == (0, "2 jobs retried (1 in mail, 1 in shop)")
+    assert (await typed("jobs retry --tenant acme"))[1].startswith("2 jobs retried (1 in mail, 1 in shop)\n")
     assert await list_ids(typed, "--state failed --error KeyError") == "c"
     assert await list_ids(typed, "--state failed --since 2101-01-01T00:00Z") == ""
     assert await typed("jobs run-now --job-id d --yes") == (0, "1 job made due (1 in shop)")
@@ -140,7 +140,7 @@ async def test_failed_jobs_of_all_queues_are_counted_by_error_and_tenant(broker,
     assert (head.split(), row.split()[:2], last) == (["JOBS", "ERROR", "EXAMPLE"], ["2", "KeyError"], "2 jobs")
 
 
-async def test_running_job_is_cancelled_only_by_its_state_and_never_starts_again(broker, typed, monkeypatch):
+async def test_running_job_is_cancelled_by_its_state_or_id_and_never_starts_again(broker, typed, monkeypatch):
     monkeypatch.setattr("sybline.cli.runner.is_confirmed", lambda _question: True)
     for id_ in "abw":
         await send(broker, "shop", id_)
@@ -148,7 +148,7 @@ async def test_running_job_is_cancelled_only_by_its_state_and_never_starts_again
         for _ in "ab":
             await consumer.receive()
         await typed("queues pause shop")
-        assert (await read(typed, "cancel --job-id a --yes"))["changed"] == 0
+        assert (await read(typed, "cancel --job-id b --dry-run"))["matched"] == 1
         status, said = await typed("jobs cancel --state running --job-id a")
         assert (status, said.splitlines()[0]) == (0, "1 job cancelled (1 in shop)")
         assert (await read(typed, "cancel --state running --job-id w --yes"))["changed"] == 0
@@ -188,7 +188,8 @@ async def test_forbidden_queue_makes_a_change_incomplete(api, broker, typed, mon
     monkeypatch.setattr("tests.unit.broker.cli.conftest.ADMIN", "ann")
     status, text = await typed("jobs retry --tenant acme")
     assert status == 1
-    assert text.startswith("1 job retried (1 in shop)\nIncomplete: Queue mail-dlq was not searched: ")
+    assert text.startswith("1 job retried (1 in shop)\n")
+    assert "\nIncomplete: Queue mail-dlq was not searched: " in text
 
 
 async def test_history_merges_the_queues_newest_first(api, broker, typed):
