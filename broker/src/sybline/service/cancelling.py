@@ -90,6 +90,8 @@ class Cancelling:
         if not machine.queue_number(queue):
             return []
         peeked = {each.position: each for id_ in sorted(ids) for each in machine.peek_one(queue, id_)}
+        if not peeked:  # As in most second rounds.
+            return []
         homes = {id_: machine.home_of(queue, each.key) for id_, each in peeked.items()}
         denied = {each for each in set(homes.values()) if machine.decide(call.caller, CancelJob(name_of(each), name))}
         peeked = {id_: each for id_, each in peeked.items() if homes[id_] not in denied}

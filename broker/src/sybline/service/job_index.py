@@ -94,6 +94,8 @@ class JobIndex:
             index = self._indexes[vhost] = _Index()
             asyncio.get_running_loop().call_later(_CHECK_S, self._drop_if_wasteful, vhost)
         index.used_s = self._context.clock.monotonic_s()
+        if not self._machine().list_grown_queues(vhost, index.ends):
+            return index
         try:
             async with asyncio.timeout(call.remaining_s() * _BUILDING_SHARE), index.lock:
                 for _ in range(2):  # A message may move to a queue that the first pass has left behind.
