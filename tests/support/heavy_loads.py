@@ -14,6 +14,7 @@ from sybline.state_machine.patterns.matcher import compile_pattern
 from tests.support.plain_log import PlainLog
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import FOR_EVER_MS, PASSWORD, header_set, ranges_of, token_named
+from tests.support.schedules import occurrence
 
 Step = Callable[[], object]
 Load = Callable[[PlainLog, int], Step]
@@ -317,6 +318,8 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.SetJobDefaults(root, "q", enabled=True))
         log.apply(c.ChangeQueue(root, "q", (("max_unacked", 100),)))
         log.apply(c.ChangeGroups(root, "q", (("g", (("paused", True),)),)))
+        announcement = join_headers([(1, header_set(occurrence(0, log.now_ms)))])
+        log.apply(c.EnqueueFrame(root, ("q",), (c.EnqueueRun(0, 1, 1),), b"x", headers=announcement))
         log.apply(c.RunSchedule(root, "q", "nightly", "key"))
         log.apply(c.ChangeSchedule(root, "q", "nightly", "forget"))
         log.apply(c.CancelByKey(root, "q", bytes(16)))

@@ -278,7 +278,7 @@ async def test_console_renews_the_session_of_an_active_user_and_stops_polling_a_
     await expect(page.get_by_role("row", name=ADMIN)).to_be_visible()
     asked: list[str] = []
     page.on("request", lambda request: asked.append(request.url))
-    await page.clock.run_for("01:00")
+    await page.clock.run_for("02:00")
     async with page.expect_response("**/api/call/Accounts/RenewSession") as renewed:
         await page.keyboard.press("Shift")
     assert (await renewed.value).ok

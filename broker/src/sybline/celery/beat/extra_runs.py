@@ -1,6 +1,7 @@
 """Finds and sends the runs that `sybline schedules run-now` has requested. They are claimed like regular ones."""
 
 import logging
+import random
 from collections import defaultdict
 from itertools import batched
 from typing import Any, Final, override
@@ -45,14 +46,15 @@ class ExtraRuns:
             log.warning("beat: Cannot look for extra runs, or send one: %r", error)
         self._next_s = scheduler.cluster_clock.monotonic_s() + _POLL_S
 
-    def _next_routes(self) -> tuple[list[Record], ...]:
+    def _next_routes(self) -> list[list[Record]]:
         routes = defaultdict[tuple[str, str], list[Record]](list)
         for runner in self._scheduler.entry_runners.values():
             if (record := runner.record).is_read and not runner.is_removed:
                 routes[str(record.route["exchange"]), record.route["routing_key"]].append(record)
         turns = list(batched(routes.values(), _ROUTES_PER_POLL, strict=False)) or [()]
         self._polls += 1
-        return turns[self._polls % len(turns)]
+        turn = turns[self._polls % len(turns)]
+        return random.sample(turn, len(turn))  # A route that always fails must not hide those after it.
 
     def _poll(self, records: list[Record]) -> None:
         poll = _ExtraRecord(self._scheduler, records[0])

@@ -38,7 +38,7 @@ export async function parse(response) {
 
 const USED = `used ${BASE}`;
 const IDLE_MS = 1_800_000; // A session with a password ends after this time, by default.
-const RENEW_MS = 60_000; // Between two renewals, unless sessions are short.
+const RENEW_MS = 120_000; // Between two renewals, unless sessions are short.
 let renewedMs = 0;
 let refreshing = null;
 let refreshProblem = "";

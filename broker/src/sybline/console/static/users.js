@@ -4,7 +4,15 @@ import { call, can, isCurrentVhost, knownVhosts, listAll, listInVhosts, me, show
 import { ask, clusterCommand, command, compare, listed, NEW_NAME } from "./dialog.js";
 import { button, h, setText, table } from "./dom.js";
 import { update, watch } from "./live.js";
-import { changePermissions, changeTags, changeTopic, inVhost, showPermissions, showTags, userCommand } from "./permissions.js";
+import {
+  changePermissions,
+  changeTags,
+  changeTopic,
+  inVhost,
+  showPermissions,
+  showTags,
+  userCommand,
+} from "./permissions.js";
 import { defaultVhostNote } from "./vhosts.js";
 
 const QUESTIONS = [
