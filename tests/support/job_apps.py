@@ -69,8 +69,8 @@ class JobApp:
                 os.killpg(self._worker.pid, signal.SIGKILL)
             self._worker.wait()
 
-    async def run(self, program: str) -> str:
-        command = [PYTHON, "-c", f"from {self._module} import *\n{program}"]
+    async def run(self, program: str, before: str = "") -> str:
+        command = [PYTHON, "-c", f"{before}\nfrom {self._module} import *\n{program}"]
         ran = await asyncio.to_thread(subprocess.run, command, capture_output=True, timeout=HANG_S, **self._options)
         assert ran.returncode == 0, ran.stderr
         return str(ran.stdout).strip()

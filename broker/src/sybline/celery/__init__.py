@@ -16,6 +16,7 @@ from sybline.celery.batch_report import BatchReport, BatchTask
 from sybline.celery.revocations.records import read_reach_s
 from sybline.client.amqp_workers.resuming import read_resume_options
 from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
+from sybline.jobs.results import read_ttl_ms
 from sybline.jobs.support import UnsupportedBrokerError, read_history_ms
 
 __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup"]
@@ -24,6 +25,7 @@ __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup
 def setup(
     app: Any,
     *,
+    results: str | timedelta | float | None = None,
     history: str | timedelta | int | None = None,
     queues: Mapping[str, Mapping[str, object]] | None = None,
     queue_order: Sequence[str] | None = None,
@@ -38,6 +40,7 @@ def setup(
 
     Args:
         app: The application.
+        results: How long the cluster keeps the results of its tasks, such as `"1d"`. It then needs no `result_backend`.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
         queues: Limits by queue, such as `{"mail": {"rate_limit": "10/s"}}`. A starting worker applies those of its
             queues, and removes those that are no longer given.
@@ -52,7 +55,7 @@ def setup(
 
     Raises:
         RuntimeError: the application's tasks have already read its settings.
-        ValueError: `history` is no such duration, or another option has a wrong name or value.
+        ValueError: `results` or `history` is no such duration, or another option has a wrong name or value.
     """
     resuming = read_resume_options(silence_timeout, resume_grace)
     options: dict[str, Any] = {
@@ -64,7 +67,10 @@ def setup(
         "grace_s": None if resume_grace is None else resuming.grace_s,
         "revocation_reach_s": read_reach_s(revocation_reach),
     }
+    ttl_ms = None if results is None else read_ttl_ms(results)
     set_up(app)
+    if ttl_ms is not None:  # Unlike the options, this is pickled with the application.
+        app.backend_cls = f"sybline.celery.application.results.backend:create_backend+sybline://{ttl_ms}"
     given = {name: value for name, value in options.items() if value is not None}  # A second call keeps the others.
     app.sybline_options = replace(app.sybline_options, **given)
 

@@ -27,6 +27,8 @@ USED: Final = {
         "celery.backends.base:Backend": "store_result(task_id,result,state,*) "
         "mark_as_revoked(task_id,reason,request,*) mark_as_failure(task_id,exc,*) mark_as_retry(task_id,*) "
         "apply_chord(header_result_args,*) on_chord_part_return(request,state,*) chord_error_from_stack(callback,exc)",
+        "celery.backends.base:BaseBackend": "_get_result_meta(result,state,traceback,request,*) _ensure_not_eager()",
+        "celery.result:AsyncResult": "_cache _get_task_meta() _maybe_set_cache(meta)",
         "celery.app.control:Control": "broadcast(command,arguments,destination,connection,reply,*)",
         "celery.backends.base:KeyValueStoreBackend": "_get_task_meta_for(task_id,*) _set_with_state(key,value,*)",
         "celery.canvas:Signature": "apply(args,kwargs,*) clone(args,kwargs,*)",

@@ -88,6 +88,10 @@ def _forget_connections(app: Any) -> None:
     """Celery keeps the connections of its first URL, and has no public way to drop them."""
     app._pool = app.amqp._producer_pool = None
     vars(app).pop("control", None)
+    if (tunnel := vars(app.amqp).get("sybline_tunnel")) is not None:
+        tunnel.close()
+    if str(app.backend_cls).startswith("sybline."):  # With `memory://`, it has kept its results in memory.
+        app._backend_cache = app._local.backend = None
     if str(app.conf.result_backend).startswith("rpc"):
         app.backend.result_consumer.on_after_fork()
 

@@ -6,6 +6,7 @@ from celery.backends.base import Backend
 from celery.exceptions import WorkerTerminate
 from celery.worker import state
 
+from sybline.celery.application.chords import is_in_cluster
 from sybline.celery.application.senders.results import ResultSending
 from sybline.celery.application.workers.result_guards import ResultGuard, is_received, outlast
 from sybline.celery.application.workers.result_keys import KeyFreeing
@@ -20,6 +21,11 @@ class JobBackend(KeyFreeing, ResultGuard):
 
 class _OwnBackend(ResultSending, JobBackend):
     """That of one task."""
+
+    def on_chord_part_return(self, *values: Any, **options: Any) -> Any:
+        if is_in_cluster(self.app.backend) and not is_in_cluster(self):  # The chord's sender has stored it there.
+            return self.app.backend.on_chord_part_return(*values, **options)
+        return super().on_chord_part_return(*values, **options)
 
 
 def guard_backend(backend: object) -> None:

@@ -31,7 +31,8 @@ from sybline.client.amqp_workers.outages import is_outage, outlast_outage
 _REDIS: Final = "celery.backends.redis"
 _DJANGO: Final = "django_celery_results.backends.database"
 _SQLALCHEMY: Final = "celery.backends.database"
-_GUARDED: Final = (_REDIS, _DJANGO, _SQLALCHEMY)
+_SYBLINE: Final = "sybline.celery.application.results.backend"
+_GUARDED: Final = (_REDIS, _DJANGO, _SQLALCHEMY, _SYBLINE)
 _CLIENTS: Final = ("redis.", "django.db.", "sqlalchemy.")
 _LEASE_S: Final = 20  # A process that dies while it counts a part delays the chord for this long.
 _WAIT_MAX_S: Final = 900.0
@@ -49,6 +50,11 @@ def _is_from(backend: Any, module: str) -> bool:
     return any(each.__module__ == module for each in type(backend).__mro__)
 
 
+def is_in_cluster(backend: Any) -> bool:
+    """Return whether a backend is that of the option `results`."""
+    return _is_from(backend, _SYBLINE)
+
+
 def _is_guarded(backend: Any) -> bool:
     return any(_is_from(backend, each) for each in _GUARDED)
 
@@ -58,7 +64,8 @@ def counts_each_run(backend: Any) -> bool:
     return getattr(backend, "implements_incr", False) is True and not _is_guarded(backend)
 
 
-def _has_greenlets() -> bool:
+def has_greenlets() -> bool:
+    """Return whether gevent or eventlet has patched this process."""
     return detect_environment() in ("gevent", "eventlet")
 
 
@@ -134,7 +141,7 @@ class ChordCounting(Extension):
         with repeating_report() if is_django_error(exc) else nullcontext():
             outcome = self._inherited.mark_as_failure(task_id, exc, *values, **options)
             links = getattr(options.get("request"), "chain", None)
-            if _is_repeated.get() and _is_guarded(self) and isinstance(links, list):
+            if (_is_repeated.get() or is_in_cluster(self)) and _is_guarded(self) and isinstance(links, list):
                 for part in _list_parts(links):  # Celery 5.7 takes a link's stored failure for a finished count.
                     self.on_chord_part_return(part, states.FAILURE, exc)
         return outcome
@@ -197,7 +204,7 @@ def count_lost_part(backend: Any, request: Any, result: Any) -> None:
         unguarded = backend._inherited if isinstance(backend, ChordCounting) else backend
         count = partial(unguarded.on_chord_part_return, request, states.SUCCESS, result)
         _RedisPart(backend, request).count_once(count)
-    elif _is_from(backend, _DJANGO) and isinstance(backend, ChordCounting):
+    elif is_in_cluster(backend) or (_is_from(backend, _DJANGO) and isinstance(backend, ChordCounting)):
         backend.on_chord_part_return(request, states.SUCCESS, result)
 
 
@@ -305,7 +312,7 @@ def _count_in_django(backend: Any, request: Any, count: Callable[[], Any]) -> An
 
 def _may_send_before_commit(body: Any) -> bool:
     """A greenlet that waits for a row lock stops the sender too, and a new chord's parts must see its counter."""
-    return not _has_greenlets() and not _may_start_chord(body or {})
+    return not has_greenlets() and not _may_start_chord(body or {})
 
 
 def _may_start_chord(signature: Any) -> bool:
@@ -380,7 +387,7 @@ class _Polling(Extension):
 @contextmanager
 def _excluding_greenlets(key: str) -> Iterator[None]:
     """Most database drivers stop all greenlets while they wait for a row lock, including the one that holds it."""
-    if not _has_greenlets():
+    if not has_greenlets():
         yield
         return
     lock = _body_locks.setdefault(key, threading.RLock())

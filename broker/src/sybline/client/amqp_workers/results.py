@@ -2,7 +2,7 @@
 
 import logging
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import batched, islice
 from time import monotonic
 from typing import Final
@@ -15,6 +15,7 @@ from sybline.v1 import results_pb2 as pb
 _REQUEST_BYTES: Final = limits.MIB
 # Each key of a poll costs the member time. So while a group's jobs keep ending, a poll collects them this long per key.
 _LINGER_S: Final = 0.0005
+_CALLBACK_S: Final = 1.0
 log = logging.getLogger(__name__)
 
 
@@ -60,9 +61,17 @@ class ResultStore:
         return found
 
     def wait(
-        self, keys: Iterable[str], timeout_s: float | None = None, *, queue: str = "", progress: bool = False
+        self,
+        keys: Iterable[str],
+        timeout_s: float | None = None,
+        *,
+        queue: str = "",
+        progress: bool = False,
+        on_poll: Callable[[], object] | None = None,
     ) -> Iterator[pb.Result]:
         """Yield each job's result once it has ended, also after an outage. With `progress`, yield its updates too.
+
+        `on_poll` is called after each long poll, which then takes at most a second.
 
         Raises:
             TimeoutError: some have not ended in time.
@@ -77,7 +86,8 @@ class ResultStore:
                 return
             request = pb.GetResultsRequest(keys=seen, queue=queue, progress_after=after if progress else None)
             request.wait_for_all = bool(response.results) and not response.remaining
-            response, problem = self._poll(request, ends_s - monotonic())
+            response, problem = self._poll(request, ends_s - monotonic(), _CALLBACK_S if on_poll else WAIT_S)
+            (on_poll or bool)()
             if problem not in ("", logged):
                 log.warning("Still waiting for a result: %s", logged := problem)
             for each in response.results:
@@ -91,9 +101,9 @@ class ResultStore:
             if monotonic() >= ends_s and all(each.status == "running" for each in response.results):
                 raise TimeoutError("; ".join(filter(None, (f"job {next(iter(seen))} has not ended in time", problem))))
 
-    def _poll(self, request: pb.GetResultsRequest, left_s: float) -> tuple[pb.GetResultsResponse, str]:
+    def _poll(self, request: pb.GetResultsRequest, left_s: float, most_s: float) -> tuple[pb.GetResultsResponse, str]:
         """Make one long poll. Return its response, and why results may be missing from it."""
-        wait_s = max(0.0, min(left_s, _LINGER_S * len(request.keys) if request.wait_for_all else WAIT_S))
+        wait_s = max(0.0, min(left_s, _LINGER_S * len(request.keys) if request.wait_for_all else most_s))
         request.wait_ms = max(1, math.ceil(wait_s * 1000))
         try:
             response = self._tunnel.call(

@@ -12,7 +12,7 @@ from sybline.client.amqp_workers.failover import RESPONSE_S, avoid, raise_if_sto
 from sybline.v1.results_pb2 import CallFailure
 
 CALL_S: Final = 60.0
-_IDLE_LINKS_MAX: Final = 10
+_IDLE_LINKS_MAX: Final = 100  # With fewer than it has greenlets, a busy worker would log in for most calls.
 _ATTEMPT_S_MIN: Final = 1.0
 _FIRST_PAUSE_S: Final = 0.05
 _PAUSE_S_MAX: Final = 1.0

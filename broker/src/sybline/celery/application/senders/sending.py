@@ -28,7 +28,7 @@ from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, needs_own_channel
 from sybline.celery.application.senders.results import ResultSending, choose_pool
 from sybline.celery.application.senders.settings import read_setting
-from sybline.celery.application.senders.task_headers import TaskHeaders
+from sybline.celery.application.senders.task_headers import TaskHeaders, resend_headers
 from sybline.celery.application.workers.time_limits import stopped_clock
 from sybline.celery.channels import uses_amqp
 from sybline.celery.messages import ETA_HEADER, pack_properties
@@ -210,6 +210,8 @@ def _adapt_message(task: OutgoingTask, message: Any, own: TaskHeaders, connectio
         return {"headers": headers}
     if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
         headers[RETURN_DUPLICATE_HEADER] = True
+    else:  # Such a duplicate is not reported, because it would revoke the task that has its id.
+        headers = headers | resend_headers(task.name)
     return {"headers": headers, "mandatory": task.call.get("mandatory") is not False}
 
 

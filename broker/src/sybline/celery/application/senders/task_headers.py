@@ -1,9 +1,11 @@
 """Builds the headers for one call of a task: its tenant, its unique key, its delay, and the error before a retry."""
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from datetime import datetime
+from hashlib import sha256
+from itertools import count
 from typing import Any, Final
 
 from celery._state import _task_stack
@@ -15,9 +17,11 @@ from sybline.amqp_codec.properties import (
     DELIVERY_COUNT_HEADER,
     GROUP_HEADER,
     UNIQUE_EXPIRES_HEADER,
+    UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
     UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
+    UNIQUE_UNTIL_HEADER,
 )
 from sybline.celery.application.senders.task_options import find_options
 from sybline.celery.messages import ETA_HEADER
@@ -36,10 +40,30 @@ DELIVERY_HEADERS: Final = (
     "x-death",
 )
 _CHORD_POLL: Final = "celery.chord_unlock"
-_RESEND_KEY_PREFIX: Final = "resend/"  # Parts of chords that earlier senders have queued have such a key.
+_RESEND_KEY_PREFIX: Final = "resend/"  # Such a key is not the task's own, so its successors ignore it.
 # The header and the arguments of the chord that is being sent.
 sent_chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("sent_chord", default=None)
 retry_cause: ContextVar[BaseException | None] = ContextVar("retry_cause", default=None)
+_sent_once: ContextVar[tuple[str, Iterator[int], int] | None] = ContextVar("sent_once", default=None)
+
+
+@contextmanager
+def sending_once(name: str, window_ms: int) -> Iterator[None]:
+    """Have the broker drop the tasks of a block if an earlier block with this name has sent them."""
+    token = _sent_once.set((name, count(), window_ms))
+    try:
+        yield
+    finally:
+        _sent_once.reset(token)
+
+
+def resend_headers(task: str) -> dict[str, Any]:
+    """Return the headers of the next task in a block of `sending_once`."""
+    if (block := _sent_once.get()) is None:
+        return {}
+    name, numbers, window_ms = block
+    key = _RESEND_KEY_PREFIX + sha256(f"{name} {next(numbers)} {task}".encode()).hexdigest()[:32]
+    return {UNIQUE_KEY_HEADER: key, UNIQUE_UNTIL_HEADER: "none", UNIQUE_FOR_HEADER: window_ms}
 
 
 class TaskHeaders:
@@ -95,6 +119,8 @@ class TaskHeaders:
             stale.add(ERROR_HEADER)
         if SCHEDULE_HEADER in inherited:
             stale.update(SCHEDULE_HEADERS)
+        if str(given.get(UNIQUE_KEY_HEADER)).startswith(_RESEND_KEY_PREFIX):
+            stale.update(KEY_HEADERS)
         key = inherited.get(UNIQUE_KEY_HEADER)
         if self._options.get("retries"):
             stale.update(DELIVERY_HEADERS)

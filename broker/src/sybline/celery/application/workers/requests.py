@@ -88,6 +88,7 @@ class JobRequest(Extension):
         self._job_queue = self.job_consumer.job_queue_of(self.message)
         if (lease := lease_of(self.message)) is not None:
             lease.job = self
+        result_keys.note_queue(self, self._job_queue)
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
         time_limits.share_clock(self, self.job_consumer.pool)

@@ -16,7 +16,15 @@ from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.mixins import Extension
 
 _PROPERTY: Final = "sybline_key"  # The queue and the key. Unlike a header, a retry does not copy it.
+QUEUE_PROPERTY: Final = "sybline_queue"
 log = logging.getLogger(__name__)
+
+
+def note_queue(request: Any, queue: str) -> None:
+    """Pass on the queue that a task's result in the cluster belongs to. Celery passes on only its routing key."""
+    fields = request.request_dict
+    if queue and request.app.backend_cls and fields["delivery_info"].get("exchange"):
+        fields["properties"] = {**fields["properties"], QUEUE_PROPERTY: queue}
 
 
 def note_key(request: Any, queue: str) -> None:
