@@ -234,7 +234,8 @@ async def test_long_change_shows_its_progress_and_prints_its_total_after_an_erro
     monkeypatch.setattr("sybline.cli.commands.scans._PROGRESS_AFTER_S", 0)
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     expected = f"\x1b[K{total_so_far}\r\x1b[Ksybline: not finished: {total_so_far}\nsybline: no leader"
-    assert await typed(line) == (1, expected)
+    status, text = await typed(line)
+    assert (status, text[-len(expected) :]) == (1, expected)  # The search for the job's whole name comes first.
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,7 @@ async def summarise(client: MemberClient, arguments: Namespace) -> CommandResult
     queues = sorted(selection.queues, key=rank)
     shown = len(queues) if tenant or arguments.output == "json" else _QUEUES_SHOWN
     queues[:shown] = await map_concurrently(lambda each: _explain(selection, each), queues[:shown])
-    retries, rows = await _count_retries(selection, [] if tenant else queues[:shown]), []
+    retries, rows = await _count_retries(selection, [] if tenant else queues[:shown]), list[_Row]()
     for queue in queues:
         changes, is_exact = retries.get(queue.name, Retries({}, not job_queues.count_due_or_later(queue)))
         rows.append(
@@ -63,7 +63,8 @@ async def summarise(client: MemberClient, arguments: Namespace) -> CommandResult
         selection.notes.append("Only a member of release 0.12.0 or later counts workers, and says why jobs wait.")
     if tenant:
         rows = [row for row in rows if any(wait["tenant"] for wait in row["waits"])]
-        lines = [*_format_waits(rows)][1:] or [escape_controls(f"tenant {tenant} has no due job, and is not paused")]
+        none = "no reason is known" if selection.notes else f"tenant {tenant} has no due job, and is not paused"
+        lines = [*_format_waits(rows)][1:] or [escape_controls(none)]
     else:
         selection.notes += _list_gaps(rows[:shown])
         lines = [*_format_counts(rows), *_format_waits(rows)] if rows else [_NONE]

@@ -77,14 +77,13 @@ class Jobs(JobOperations):
         return isinstance(error, CallFailed) and error.code in codes
 
     async def resolve_job(self, queues: Iterable[str]) -> None:
-        """Replace a `--job` without its module by the whole name in these queues, once for each command.
+        """Replace a `--job` without its module by the whole name in these queues, unless that is known.
 
         The member compares whole names, so that no change covers two jobs. Only a change searches on for a second one.
         """
         given, found = getattr(self.arguments, "job", None), set[str]()
-        if not given or hasattr(self.arguments, "short_job"):
+        if not given or getattr(self.arguments, "is_job_found", False):
             return
-        self.arguments.short_job = given
 
         def take(response: pb.CountMessagesResponse) -> bool:
             found.update(each.value for each in response.tallies[0].values if is_short_for(given, each.value))
@@ -96,6 +95,7 @@ class Jobs(JobOperations):
             except CallFailed as error:
                 if not self.is_unsearchable(error):  # The command itself reports such a queue.
                     raise
+        self.arguments.is_job_found = bool(found)
         if found and given not in found:
             if len(found) > 1:
                 raise UsageError(escape_controls(f"--job {given} fits {' and '.join(sorted(found)[:5])}; give one"))
@@ -104,7 +104,8 @@ class Jobs(JobOperations):
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:
         if scan.request.filter.job and scan.method != "FindJobRuns":  # A history is searched loosely.
-            await self.resolve_job([scan.request.name])
+            if not hasattr(self.arguments, "is_job_found"):  # `sybline jobs` has looked in all its queues.
+                await self.resolve_job([scan.request.name])
             scan.request.filter.job = self.arguments.job
         is_change, progress = scan.method.endswith("Matching"), scan.total.progress
 
