@@ -70,7 +70,7 @@ oldest:  ## the tests of clients and frameworks on the oldest supported Python, 
 	.venv-tools/bin/uv pip install -q --python build/oldest/bin/python --no-deps -e .
 	build/oldest/bin/python -m pytest -n $$(($(WORKERS) + 1)) --durations=10 -o tmp_path_retention_policy=failed $(OLDEST_TESTS)
 
-celery:  ## the integration suite of Celery, in build/celery-suites (needs redis-server); ONLY="tasks canvas", SETUP=1
+celery:  ## the integration suite of Celery, in build/celery-suites (needs redis-server); ONLY="tasks canvas", SETUP=1, RESULTS=1
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/celery-suites/venv
 	.venv-tools/bin/uv pip install -q --python build/celery-suites/venv/bin/python -c requirements/dev.txt \
 	  -e '.[celery]' --group celery-suites

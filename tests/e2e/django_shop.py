@@ -46,6 +46,7 @@ while not os.path.exists("/database/closed"):
 RELEASE: Final = "import sys; from shop import app\n{}\napp.worker_main(sys.argv[1:])"
 WITHOUT_CONTROL: Final = "app.conf.worker_enable_remote_control = False"
 WITHOUT_LIMITS: Final = "import sybline.celery; sybline.celery.setup(app, queues={})"
+WITHOUT_RESULTS: Final = "app.backend_cls = None"  # The members of the last release keep none.
 WITH_NEW_TASK: Final = """
 @app.task(name="added", bind=True)
 def added(self):
@@ -72,7 +73,7 @@ class Shop:
         user = specs["SyblineUser"]
         names = [*user["celery"], "shop/*"]
         user.update(consume=user.pop("celery"), publish=names, configure=names)
-        worker = _change_release(specs["Deployment"], f"{WITHOUT_CONTROL}\n{WITHOUT_LIMITS}")
+        worker = _change_release(specs["Deployment"], f"{WITHOUT_CONTROL}\n{WITHOUT_LIMITS}\n{WITHOUT_RESULTS}")
         worker["command"] += ["--without-gossip", "--without-mingle", "--without-heartbeat"]
         self.kube.kubectl("apply", "-f", "-", text=yaml.safe_dump_all(objects))
         self._open()

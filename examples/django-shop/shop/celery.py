@@ -11,6 +11,7 @@ os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
 app = Celery("shop")
 sybline.celery.setup(
     app,
+    results="1d",
     history="7d",
     queues={
         "payments": {"rate_limit": "20/s", "group_max_unacked": 2},  # The provider's limits, overall and by merchant.

@@ -22,6 +22,15 @@ def test_an_invoice_is_sent_again_if_the_mail_server_is_busy(broker, worker, mon
     broker.wait_for_jobs(count=0)
 
 
+def test_the_result_of_a_task_needs_no_other_server(broker, worker, monkeypatch):
+    monkeypatch.setattr("shop.tasks.random.random", lambda: 1)
+
+    result = send_invoice.delay(7)
+
+    assert result.get(timeout=60) is None
+    assert result.successful()
+
+
 def test_an_invoice_that_cannot_be_sent_is_kept(broker, worker, monkeypatch, tmp_path):
     monkeypatch.setattr(settings, "INCIDENT", tmp_path)
     send_invoice.delay(7)

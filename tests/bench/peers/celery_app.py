@@ -18,7 +18,7 @@ app = Celery("bench", broker=URL)
 if os.environ["BENCH_SETUP"]:
     import sybline.celery
 
-    sybline.celery.setup(app)
+    sybline.celery.setup(app, results=os.environ["BENCH_RESULTS"] or None)
 app.conf.update(task_default_queue=QUEUE, task_ignore_result=True, worker_enable_remote_control=False)
 app.conf.update(json.loads(os.environ["BENCH_SETTINGS"]))
 

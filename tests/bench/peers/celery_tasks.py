@@ -47,7 +47,14 @@ def choose_settings(broker: Broker, url: str, *, is_plain: bool) -> tuple[bool, 
 
 
 def _application(
-    broker: Broker, setup: Setup, url: str, settings: Settings, *, is_plain: bool = False, queue: str = ""
+    broker: Broker,
+    setup: Setup,
+    url: str,
+    settings: Settings,
+    *,
+    is_plain: bool = False,
+    queue: str = "",
+    results: str = "",
 ) -> AbstractContextManager[Application]:
     has_setup, common = choose_settings(broker, url, is_plain=is_plain)
     environment = {
@@ -55,6 +62,7 @@ def _application(
         "BENCH_QUEUE": queue or new_queue(),
         "BENCH_SETTINGS": json.dumps({**common, **settings}),
         "BENCH_SETUP": "1" if has_setup else "",
+        "BENCH_RESULTS": results,
         "C_FORCE_ROOT": "1",
     }
     return running("celery_app", setup.directory, environment)
@@ -83,6 +91,7 @@ class Load:
     has_events: bool = False
     is_plain: bool = False
     has_redis_backend: bool = False
+    has_own_results: bool = False  # Sybline and Redis keep them, and RabbitMQ has `rpc://`.
 
     @property
     def rows(self) -> dict[str, Row]:
@@ -101,7 +110,11 @@ class Load:
                 backend = RedisServer(setup.directory / "results")
                 stack.callback(backend.stop)
                 settings["result_backend"] = f"redis://127.0.0.1:{backend.start().port}/0"
-            application = stack.enter_context(_application(broker, setup, url, settings, is_plain=self.is_plain))
+            results = "1d" if self.has_own_results and isinstance(broker, SyblineMembers) else ""
+            if self.has_own_results and not results:
+                settings["result_backend"] = "rpc://" if url.startswith("amqp") else url
+            started = _application(broker, setup, url, settings, is_plain=self.is_plain, results=results)
+            application = stack.enter_context(started)
             figures = await self._run(broker, application, setup.seconds or MEASURE_S)
         shown = (f"{key}={value:.{0 if value >= 100 else 2}f}" for key, value in figures.items())
         tell(f"{broker.title}, {self.name}: {' '.join(shown)}")
@@ -215,6 +228,12 @@ LOADS = (
     Load("celery-events", "a steady flow with task events and a monitor", has_events=True),
     Load("celery-redis-results", "… awaiting each result from Redis", RESULTS, has_redis_backend=True),
     Load("celery-results", "… awaiting each `rpc://` result", {"result_backend": "rpc://", **RESULTS}),
+    Load(
+        "celery-own-results",
+        "… awaiting each result from the broker (RabbitMQ: `rpc://`)",
+        RESULTS,
+        has_own_results=True,
+    ),
     Load("celery", "a steady flow without `setup`, with late acks", is_plain=True),
     Load("celery-prefetch-1", "… and with prefetch multiplier 1", PREFETCH_1, is_plain=True),
 )

@@ -24,6 +24,7 @@ FURTHER_CELERY_ROWS = (
     "celery-events",
     "celery-redis-results",
     "celery-results",
+    "celery-own-results",
     "celery",
     "celery-100ms",
     "celery-prefetch-4",
@@ -55,7 +56,7 @@ PLANS: dict[str, Plan] = {
         Part(("sybline",), ("celery-client",), SERIES),
     ),
     network_disk.CELERY_PLAN: (
-        Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-backlog"), SERIES),
+        Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-own-results", "celery-backlog"), SERIES),
     ),
     "dramatiq": (Part((*OVER_AMQP, "redis"), [each.name for each in DRAMATIQ], SERIES),),
     "streams": (Part(COMPARED, ("streams",)),),

@@ -18,7 +18,7 @@ from tests.support.redis_server import RedisServer
 
 BUILD = ROOT / "build/celery-suites"
 BIN = BUILD / "venv/bin"
-HAS_SETUP = bool(os.environ.get("SETUP"))
+HAS_SETUP = bool(os.environ.get("SETUP") or os.environ.get("RESULTS"))
 RUN_S = 3_600
 PIDBOX_RESET = "test_pidbox_reset_after_repeated_control_errors"
 # Arguments of pytest by name. Each run has a process, a member and a Redis of its own, because some tests leave flags
@@ -49,6 +49,7 @@ def passes(sources: Path, *arguments: str) -> bool:
             "TEST_BACKEND": f"redis://127.0.0.1:{redis.port}/0",
             "REDIS_HOST": "127.0.0.1",
             "REDIS_PORT": str(redis.port),
+            "RESULTS": os.environ.get("RESULTS", ""),
             "C_FORCE_ROOT": "1",
             "WORKER_LOGLEVEL": "INFO",
         }

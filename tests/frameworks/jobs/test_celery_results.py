@@ -51,6 +51,12 @@ async def test_canvas_needs_no_other_server(tmp_path: Path, pool: str) -> None:
             await app.run(CANVAS)
             await app.wait_until_empty(broker)
             if pool == "prefork":
+                for value in ("first", "second"):
+                    await app.run(f"echo.apply_async([{value!r}], task_id='reused')")
+                    await app.wait_until_empty(broker)
+                assert await app.run("print(app.AsyncResult('reused').get(timeout=60))") == "second"
+                await admin.run("chord([echo.s(1)], echo.s().set(queue='others')).delay()")
+                await app.wait(lambda: "may neither send to nor consume" in app.log, "the part has failed")
                 await app.run("assert outcome(chord([killed.s(1), echo.s(2)], echo.s())) == [1, 2]")
                 run_command(address, "jobs retry jobs --job=celery_results.fail_once --yes")
                 await app.wait_until_empty(broker)

@@ -94,7 +94,7 @@ def test_the_manuals_examples_pass_in_parallel_with_other_frameworks(tmp_path: P
 
 
 def test_the_shops_tests_pass(tmp_path: Path) -> None:
-    assert run_pytest(ROOT / "examples/django-shop", tmp_path).startswith("3 passed in")
+    assert run_pytest(ROOT / "examples/django-shop", tmp_path).startswith("4 passed in")
 
 
 async def test_the_member_exits_when_pytest_is_killed(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from tests.support.waiting import HANG_S
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 BACKLOG: Final = int(os.environ.get("BACKLOG", "100"))
-LIST_LEFT, MIGRATE = (block.text for block in read_blocks(ROOT / "docs/celery-from-redis.md"))
+LIST_LEFT, MIGRATE, READ_BOTH = (block.text for block in read_blocks(ROOT / "docs/celery-from-redis.md"))
 WORKER: Final = ("celery", "-A", "redis_app", "worker", "--concurrency=1", "--without-mingle", "--without-gossip")
 
 
@@ -59,8 +59,8 @@ async def test_backlog_drains_beside_new_workers_and_a_distant_countdown_moves(t
             await new.wait(lambda: len(new.notes("ran")) == 3, "the new tasks have run")
             assert sorted(old.notes("ran")) == sorted((name,) for name in backlog)
             assert new.notes("ran") == [("plain",), ("soon",), ("last",)]
-            assert await new.run("print(app.AsyncResult('old-7').get(timeout=60))") == "old-7"
-            assert await old.run("print(app.AsyncResult('new').get(timeout=60))") == "plain"
+            for task_id, value in (("old-7", "old-7"), ("new", "plain")):
+                assert await new.run(f"task_id = {task_id!r}\n{READ_BOTH}\nprint(result.get(timeout=60))") == value
 
             await old.stop_worker()
             assert await type_in(LIST_LEFT, new.url) == ["celery"]

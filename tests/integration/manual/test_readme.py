@@ -132,4 +132,7 @@ async def test_each_bullet_of_the_readme_holds(tmp_path: Path, start_method: str
         await wait_for(lambda: len(reader.find_logged(r"\] report")) >= 3, what="reports have run")
         assert len(reader.find_logged(r"\] report")) <= (time.monotonic() - began_s) / PERIOD_S + 1
         assert " report " in await reader.type(list_schedules)
+        assert reader.take_commands("Results") == []
+        [get_result] = re.findall(r"`(python -c .*)` prints `sent`", README.read_text())
+        assert await reader.type(get_result) == "sent\n"
         assert reader.unchecked == {}

@@ -22,7 +22,7 @@ from sybline.jobs.support import UnsupportedBrokerError, read_history_ms
 __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup"]
 
 
-def setup(
+def setup(  # noqa: PLR0913 - a public function lists its parameters
     app: Any,
     *,
     results: str | timedelta | float | None = None,

@@ -64,5 +64,5 @@ def killed(value):
 def outcome(signature):
     try:
         return signature.delay().get(timeout=60)
-    except Exception as error:  # noqa: BLE001 - the test compares it
+    except Exception as error:
         return repr(error)

@@ -7,10 +7,12 @@ from job_notes import note
 
 import sybline.celery
 
-app = Celery("shop", broker=os.environ["BROKER_URL"], backend=os.environ["REDIS_URL"])
+app = Celery("shop", broker=os.environ["BROKER_URL"])
 if os.environ["BROKER_URL"].startswith("amqp"):
-    sybline.celery.setup(app)
+    sybline.celery.setup(app, results="1d")
     app.conf.update(task_queue_max_priority=9, task_default_priority=9)
+else:
+    app.conf.result_backend = os.environ["REDIS_URL"]
 
 
 @app.task(name="work", bind=True)

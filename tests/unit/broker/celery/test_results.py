@@ -17,6 +17,7 @@ from sybline.amqp_codec.extensions import CALLS_CAPABILITY
 from sybline.celery import UnsupportedBrokerError, setup
 from sybline.celery.application.results import chord_runs
 from sybline.client.amqp_workers.cancelling import cancel_jobs
+from sybline.client.amqp_workers.failover import Send
 from sybline.client.amqp_workers.outages import is_outage
 from tests.support.senders import QUEUE, Scene, run_sender
 from tests.support.waiting import HANG_S
@@ -85,7 +86,8 @@ async def test_states_are_kept_in_order_and_forgotten() -> None:
         for value in (1, 2):
             backend.mark_as_done("id", value)
         scene.app.GroupResult("all", [read("id")]).save()
-        assert (saved := scene.app.GroupResult.restore("all", app=scene.app)).get() == [1]
+        saved = scene.app.GroupResult.restore("all", app=scene.app)
+        assert saved.get() == [1]
         saved.forget(), saved.delete()
         assert (read("id").state, scene.app.GroupResult.restore("all", app=scene.app)) == ("PENDING", None)
 
@@ -178,6 +180,18 @@ async def test_chord_waits_for_added_parts_and_can_be_sent_again() -> None:
             assert not scene.stored
             finish(scene, Context(vars(first), id="added", args=[3]))
             assert [each.args for each in take(scene)] == [[[1, 2, 3]]] * 2
+
+    await run(program)
+
+
+async def test_chord_that_a_task_sends_twice_has_one_body() -> None:
+    def program(scene: Scene) -> None:
+        (whole := chord([scene.task.s(1), scene.task.s(2)], scene.task.s())).freeze()
+        for bodies in (1, 0):
+            with Send(continues_job=True):
+                whole.delay()
+            finish(scene, *take(scene))
+            assert len(take(scene)) == bodies
 
     await run(program)
 

@@ -8,7 +8,7 @@ from time import monotonic
 from typing import Final
 
 from sybline import limits
-from sybline.client.amqp_workers.tunnel import CALL_S, Tunnel
+from sybline.client.amqp_workers.tunnel import CALL_S, CallRejectedError, Tunnel
 from sybline.jobs.results import WAIT_S, explain_withheld
 from sybline.v1 import results_pb2 as pb
 
@@ -46,8 +46,13 @@ class ResultStore:
         if request.results:
             yield request
 
-    def get(self, keys: Iterable[str], *, queue: str = "", timeout_s: float = CALL_S) -> dict[str, pb.Result]:
-        """Return the results that exist now, by key. With `queue`, only those of that queue."""
+    def get(
+        self, keys: Iterable[str], *, queue: str = "", timeout_s: float = CALL_S, needed: str = ""
+    ) -> dict[str, pb.Result]:
+        """Return the results that exist now, by key. With `queue`, only those of that queue.
+
+        A withheld result counts as missing, unless its key is `needed`, which raises CallRejectedError.
+        """
         found: dict[str, pb.Result] = {}
         for batch in batched(keys, limits.RESULTS_PER_CALL_MAX, strict=False):
             remaining = list(batch)
@@ -56,6 +61,8 @@ class ResultStore:
                 response = self._tunnel.call("GetResults", request, pb.GetResultsResponse, timeout_s=timeout_s)
                 found |= {each.key: each for each in response.results}
                 remaining = list(response.remaining)
+                if needed in response.withheld:
+                    raise CallRejectedError(explain_withheld(needed), "FORBIDDEN")
                 if response.withheld:
                     log.warning("%s", explain_withheld(response.withheld[0]))
         return found
@@ -87,7 +94,8 @@ class ResultStore:
             request = pb.GetResultsRequest(keys=seen, queue=queue, progress_after=after if progress else None)
             request.wait_for_all = bool(response.results) and not response.remaining
             response, problem = self._poll(request, ends_s - monotonic(), _CALLBACK_S if on_poll else WAIT_S)
-            (on_poll or bool)()
+            if on_poll is not None:
+                on_poll()
             if problem not in ("", logged):
                 log.warning("Still waiting for a result: %s", logged := problem)
             for each in response.results:

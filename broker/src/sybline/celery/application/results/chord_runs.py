@@ -86,7 +86,8 @@ class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
 
     def _read_head(self, group_id: str, *task_ids: str) -> tuple[Result | None, dict[str, Result]]:
         """Return the head of a chord that has not ended, and the results of some tasks."""
-        found = self.store.get([key := f"chord:{group_id}", *task_ids])
+        key = f"chord:{group_id}"
+        found = self.store.get([key, *task_ids], needed=key)  # Without permission, the part becomes a dead letter.
         if key not in found:
             log.warning("The chord %s is unknown. It has expired, or its sender has another result backend", group_id)
         return found[key] if key in found and found[key].status == "running" else None, found
