@@ -591,7 +591,7 @@ class CommandLog:
                     rule |= {f"x-sybline-{key}": str(value) for key, value in step.items()}
                 if self._machine.version >= versions.EXTRA_RUNS and rng.random() < 0.3:
                     rule["x-sybline-extra"] = "1"
-            elif self._machine.version >= versions.EXTRA_RUNS and rng.random() < 0.15:
+            elif self._machine.version >= versions.EXTRA_RUNS and rng.random() < 0.4:
                 return RunSchedule(caller, queue, "nightly", rng.choice("abc"))
             elif rng.random() < 0.15:
                 return ChangeSchedule(caller, queue, "nightly", rng.choice(("pause", "resume", "forget")))

@@ -63,7 +63,7 @@ async def test_a_connection_is_listed_with_its_consumers_and_channels_below_it(c
     assert own["connection"] | {"channels": []} == consumer["connection"] | {"channel_count": 1}
     assert (own["ends_in_ms"], own["held"], consumer["held"][0]["queue"]) == (0, [], "q")
     head, first, second, _, _, of_channel = (await typed("sessions list ann"))[1].splitlines()
-    assert head.split() == ["USER", "SESSION", "LAST", "USED", "EXPIRES", "IN", "UNACKED", "CONNECTION"]
+    assert head.split() == ["USER", "SESSION", "LAST", "WRITE", "EXPIRES", "IN", "UNACKED", "CONNECTION"]
     assert first.partition(" ago ")[2].split() == ["-", "-", "AMQP", address, "at", "m1", "(worker)"]
     assert second.endswith(f"consumer of AMQP {address}")
     assert of_channel.split() == [address, "1", "1", "per", "consumer", "-", "1", "1"]

@@ -73,6 +73,12 @@ def test_generated_logs_cover_every_command_and_both_successes_and_rejections() 
     replies = replay(machine, log)
     replayed = {type(command) for seed in SEEDS for _, command in build_log(seed, LONG)}
     recovery = {LostEntries, EndReplay}  # `test_gaps.py` puts these into the same logs.
+    for seed in range(SEEDS.stop, 50):  # Some commands are so rare that any change of the generator can lose them.
+        if replayed | recovery == set(get_args(AnyCommand)):
+            break
+        replay(further := StateMachine(), more := build_log(seed, LONG))
+        assert further.internal_errors == 0, f"seed {seed}"
+        replayed |= {type(command) for _, command in more}
     assert replayed == set(get_args(AnyCommand)) - recovery, "a command is never replayed"
     refused = sum(isinstance(reply, Rejected) for reply in replies)
     assert 0.05 < refused / len(replies) < 0.7

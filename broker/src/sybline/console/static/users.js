@@ -144,14 +144,11 @@ const accessButtons = (place, known, mayPermit) => [
 function showAccess(place, known, mayPermit, hasButtons) {
   const roles = [...place.roles, ...place.inherited].join(", "),
     permissions = showPermissions(place, known, mayPermit);
-  return h(
-    "div",
-    { "data-key": place.vhost },
-    showsAll() && h("a.place-of", { href: link("users", { vhost: vhostOf(place) }) }, vhostOf(place)),
-    roles || (!permissions.length && "none"),
-    permissions,
-    hasButtons && h("div.access", accessButtons(place, known, mayPermit)),
-  );
+  const where = showsAll() && h("a.place-of", { href: link("users", { vhost: vhostOf(place) }) }, vhostOf(place));
+  return [
+    h("div", { "data-key": place.vhost }, where, roles || (!permissions.length && "none"), permissions),
+    hasButtons && h("p.access", { "data-key": place.vhost }, accessButtons(place, known, mayPermit)),
+  ];
 }
 
 export function usersPage(main) {
@@ -177,7 +174,7 @@ export function usersPage(main) {
       h("td.name", one.name, one.owner && h("div.soft", `managed by ${one.owner.name}`)),
       h(
         "td",
-        one.places.map((place) => showAccess(place, known, mayPermit, one.places.length > 1)),
+        one.places.flatMap((place) => showAccess(place, known, mayPermit, one.places.length > 1)),
         one.tags?.length > 0 && h("div.soft", `tags: ${showTags(one)}`),
         one.identities?.length > 0 &&
           h("div.soft", `identities: ${one.identities.map((each) => each.subject).join(", ")}`),
