@@ -19,6 +19,7 @@ ALLOWED_IMPORTS = {
     "sybline.celery": BARE | {"amqp", "billiard", "celery", "kombu"},
     "sybline.cli": BARE | {"rich", "shtab"},
     "sybline.dramatiq": BARE | {"dramatiq", "pika"},
+    "sybline.taskiq": BARE | {"taskiq", "taskiq_dependencies"},
     "sybline.testing.fixtures": BARE | {"celery", "dramatiq", "kombu", "pika", "pytest"},
     "sybline.tracing": BARE | {"opentelemetry"},
 }

@@ -19,6 +19,7 @@ PINNED = {
     "sybline.celery": "BatchReport BatchTask UnsupportedBrokerError batch setup",
     "sybline.celery.beat": "Scheduler",
     "sybline.dramatiq": "JobMiddleware SyblineBroker UnsupportedBrokerError",
+    "sybline.taskiq": "DuplicateJobError JobCancelledError SyblineBroker WorkerLostError",
     "sybline.tracing": "instrument uninstrument",
     "sybline.testing": "broker",
     "sybline.testing.fixtures": "Job FixtureMember VirtualHost sybline_member sybline_vhost",

@@ -207,6 +207,8 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/dramatiq/broker.py",  # It drops the connection of an interrupted send, and raises again.
         "broker/src/sybline/dramatiq/job_ends.py",  # It logs the error of a hook, as dramatiq does.
         "broker/src/sybline/dramatiq/orphans.py",  # It logs the error of a backend.
+        "broker/src/sybline/taskiq/orphans.py",  # Likewise.
+        "broker/src/sybline/taskiq/worker.py",  # Likewise.
         "broker/src/sybline/client/amqp_workers/resuming.py",  # It retries, and then logs the error.
         "broker/src/sybline/client/amqp_workers/outages.py",  # It retries, or raises the error again.
         "broker/src/sybline/tracing.py",  # It records the error of any handler, and raises it again.

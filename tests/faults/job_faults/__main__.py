@@ -1,4 +1,4 @@
-"""`make test SUITE=chaos-jobs`: a Django application with Celery or dramatiq, on members that fail."""
+"""`make test SUITE=chaos-jobs`: a Django application with Celery, dramatiq or taskiq, on members that fail."""
 
 import argparse
 import asyncio
@@ -11,7 +11,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.faults.job_faults.plan import LONG, SHORT, Plan, plan_of
+from tests.faults.job_faults.plan import LONG, ON_REQUEST, SHORT, Plan, plan_of
 from tests.faults.job_faults.run import Outcome, run_plan
 from tests.support.cluster import started_by_forks
 
@@ -39,6 +39,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
     parser.add_argument("--release", default="", help="the commit of the members")
     parser.add_argument("--faults", nargs="+", choices=LONG + SHORT, help="in place of those of the seed")
+    parser.add_argument("--framework", default="", choices=ON_REQUEST, help="in place of that of the seed")
     parser.add_argument("--slack", type=float, default=3, help="seconds that are added to each stated time")
     options = parser.parse_args()
     if options.seeds < 1:
@@ -46,7 +47,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     outcomes = {}
     with started_by_forks():
-        for plan in map(plan_of, range(options.seed, options.seed + options.seeds)):
+        for seed in range(options.seed, options.seed + options.seeds):
+            plan = plan_of(seed, options.framework)
             chosen = replace(plan, faults=tuple(options.faults or plan.faults))
             outcomes[plan.seed] = _run(chosen, options.release, options.slack)
     print("The longest call for each fault:")

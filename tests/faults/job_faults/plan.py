@@ -1,7 +1,7 @@
 """What a seed stands for. Consecutive seeds take the applications, the pools and the faults in turn."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 # A seed has one fault that takes clients long to notice, and two others.
 LONG = ("hang", "partition", "lost-majority", "silent-path", "backend-hang")
@@ -10,6 +10,8 @@ OUTAGES = ("lost-majority", "alarm", "crash-of-all", "proxy-restart", "backend-h
 ENDING_LEASES = ("lost-majority",)  # A member ends all its leases after a long time without a majority.
 POOLS = {"celery": ("threads", "solo", "eventlet", "prefork", "gevent"), "dramatiq": ("threads", "gevent")}
 _APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
+# No seed stands for these, so that each keeps its meaning. They have their results in the cluster. By name: the pools.
+ON_REQUEST = {"taskiq": ("asyncio", "asyncio")}
 _LAYERS = ("", "celery-5.6")
 
 
@@ -29,7 +31,9 @@ class Plan:
         return f"seed {self.seed}: {workers}, results in {self.backend}, {addresses}"
 
 
-def plan_of(seed: int) -> Plan:
+def plan_of(seed: int, framework: str = "") -> Plan:
+    if framework:
+        return replace(plan_of(seed), framework=framework, backend="sybline", layer="", pools=ON_REQUEST[framework])
     rng = random.Random(seed)
     turn, index = divmod(seed, len(_APPLICATIONS))
     framework, backend = _APPLICATIONS[index]

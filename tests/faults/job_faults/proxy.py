@@ -1,4 +1,4 @@
-"""Proxies that restart, and one for AMQP that breaks connections before or within a chosen frame."""
+"""Proxies that restart, and one that breaks connections before or within a chosen frame."""
 
 import asyncio
 import contextlib
@@ -10,6 +10,7 @@ from tests.support.balancer import Balancer
 
 _HEAD_BYTES = 7  # A frame's type, channel and size.
 _FRAMES_MAX = 40
+_CHUNK_BYTES = 65_536
 
 
 class Breaker:
@@ -47,15 +48,21 @@ class RestartingProxy(Balancer):
 
 
 class BreakingProxy(RestartingProxy):
-    def __init__(self, breaker: Breaker, addresses: list[str], **options: Any) -> None:
+    def __init__(self, breaker: Breaker, addresses: list[str], *, is_amqp: bool, **options: Any) -> None:
         super().__init__(addresses, **options)
-        self._breaker = breaker
+        self._breaker, self._is_amqp = breaker, is_amqp
+
+    async def _read_frame(self, reader: asyncio.StreamReader) -> bytes:
+        """Over gRPC, whatever has arrived stands for a frame."""
+        if not self._is_amqp:
+            return await reader.read(_CHUNK_BYTES) or await reader.readexactly(1)  # The latter raises at the end.
+        head = await reader.readexactly(_HEAD_BYTES)
+        return head + await reader.readexactly(1 if head[:4] == b"AMQP" else int.from_bytes(head[3:]) + 1)
 
     async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError):
             while True:
-                head = await reader.readexactly(_HEAD_BYTES)
-                frame = head + await reader.readexactly(1 if head[:4] == b"AMQP" else int.from_bytes(head[3:]) + 1)
+                frame = await self._read_frame(reader)
                 writer.write(passed := self._breaker.cut(frame))
                 await writer.drain()
                 if passed != frame:

@@ -6,6 +6,7 @@ import os
 import random
 import re
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
@@ -32,7 +33,7 @@ QUEUES = ("default", "reports")
 _SLOTS = "5"  # For a worker's two long jobs, for copies of the other worker's, and for short jobs.
 _POLL_S = 0.5
 _REPEAT_WARNING = re.compile(
-    r".*(reconnected too late|may run again|cannot resume|already using this process mailbox).*"
+    r".*(reconnected too late|may run again|cannot resume|expect redeliveries|already using this process mailbox).*"
 )
 
 
@@ -47,6 +48,8 @@ class Scene:
         self.webs = ["web1", "web2", "web3", HURRIED]
         self.pools = {f"worker{number}": pool for number, pool in enumerate(plan.pools, 1)}
         self.pools |= {BLOCKED: "solo"} if "solo" in plan.pools else {}
+        self._is_amqp = plan.framework != "taskiq"
+        self._queues = QUEUES if self._is_amqp else QUEUES[:1]  # A worker of taskiq consumes one queue.
         self._release = releases.installed(release) if release else None
         self._processes = Processes()
         self._proxies: list[BreakingProxy] = []
@@ -64,14 +67,18 @@ class Scene:
         redis.start()
         stack.enter_context(self.cluster)
         await self._start_members()
-        urls = [format_amqp_url(each, ADMIN, ADMIN_PASSWORD, has_tls=False) for each in await self._listen(stack)]
+        urls = await self._listen(stack)
+        if self._is_amqp:
+            urls = [format_amqp_url(each, ADMIN, ADMIN_PASSWORD, has_tls=False) for each in urls]
         path = [Path(__file__).with_name("programs"), ROOT / "broker/src"]
         path += [environments.layer(self.plan.layer)] if self.plan.layer else []
         scene = {
             "seed": self.plan.seed,
             "backend": self.plan.backend,
             "workers": len(self.pools),
+            "login": f"{ADMIN}:{quote(ADMIN_PASSWORD)}",
             "postgres": postgres.port,
+            "has_database": self._is_amqp,
             "redis": redis.port,
         }
         shared = {"PYTHONPATH": os.pathsep.join(map(str, path)), "SCENE": json.dumps(scene)}
@@ -80,15 +87,16 @@ class Scene:
         self._backend = f"127.0.0.1:{scene[server]}"
         self._backend_proxy = await stack.enter_async_context(RestartingProxy([self._backend]))
         of_workers = scene | {server: int(self._backend_proxy.address.rpartition(":")[2])}
-        if self.plan.backend != "redis":
+        if self.plan.backend not in ("redis", "sybline"):
             await self.call("migrate")
         stack.callback(self._processes.stop)
+        python = environments.python() if self._is_amqp else sys.executable  # Only the latter has taskiq.
         for number, (name, arguments) in enumerate(self._list_programs().items()):
             first = number % len(urls)
             own = {"PROCESS": name, "BROKER_URLS": ";".join(urls[first:] + urls[:first])}
             own |= {"DEADLINE_S": str(DEADLINE_S)} if name == HURRIED else {}
             own |= {"SCENE": json.dumps(of_workers), "POOL": self.pools[name]} if name in self.pools else {}
-            self._processes.start([environments.python(), *arguments], self.directory / f"{name}.log", shared | own)
+            self._processes.start([python, *arguments], self.directory / f"{name}.log", shared | own)
 
     async def call(self, function: str) -> str:
         """Call a function of the Celery application in a process of its own, and return what it prints."""
@@ -109,21 +117,24 @@ class Scene:
 
     async def _listen(self, stack: AsyncExitStack) -> list[str]:
         """Return the addresses for clients."""
-        members = [f"127.0.0.1:{each.amqp_port}" for each in self.cluster.members.values()]
+        members = [self._address_of(each) for each in self.cluster.members]
         if self.plan.has_one_address:
-            self._proxies = [BreakingProxy(self.breaker, members, is_ready=self._is_ready)]
+            self._proxies = [BreakingProxy(self.breaker, members, is_amqp=self._is_amqp, is_ready=self._is_ready)]
         elif {"broken-connections", "silent-path", "proxy-restart"} & set(self.plan.faults):
-            self._proxies = [BreakingProxy(self.breaker, [each]) for each in members]
+            self._proxies = [BreakingProxy(self.breaker, [each], is_amqp=self._is_amqp) for each in members]
         else:
             return members
         return [(await stack.enter_async_context(each)).address for each in self._proxies]
+
+    def _address_of(self, member: int) -> str:
+        return f"127.0.0.1:{self.cluster[member].amqp_port}" if self._is_amqp else self.cluster[member].address
 
     @contextmanager
     def silenced(self, member: int) -> Iterator[None]:
         """Pass nothing between the application and a member, which stays healthy."""
         with ExitStack() as stack:
             for proxy in self._proxies:
-                stack.enter_context(proxy.silenced(f"127.0.0.1:{self.cluster[member].amqp_port}"))
+                stack.enter_context(proxy.silenced(self._address_of(member)))
             yield
 
     @contextmanager
@@ -143,6 +154,9 @@ class Scene:
     def _list_programs(self) -> dict[str, list[str]]:
         module = f"{self.plan.framework}_site"
         webs = {name: ["-c", f"import {module}; {module}.web()"] for name in self.webs}
+        if self.plan.framework == "taskiq":
+            worker = ["-m", "taskiq", "worker", f"{module}:broker", "--workers", "1", "--max-async-tasks", _SLOTS]
+            return dict.fromkeys(self.pools, worker) | webs
         if self.plan.framework == "dramatiq":
             commands = {"threads": "dramatiq", "gevent": "dramatiq-gevent"}
             return {
@@ -202,25 +216,25 @@ class Scene:
         """Return the members that have delivered an unacked task."""
         async with await logged_in(self.cluster[1].address) as client:
             read = queues_pb2_grpc.QueuesStub(client.channel).GetQueue
-            requests = [queues_pb2.GetQueueRequest(name=each, with_consumers=True) for each in QUEUES]
+            requests = [queues_pb2.GetQueueRequest(name=each, with_consumers=True) for each in self._queues]
             queues = [(await read(each, metadata=client.metadata, timeout=HANG_S)).queue for each in requests]
         names = {each.member for queue in queues for each in queue.consumers if each.unacked}
         return sorted(int(each.removeprefix("member-")) for each in names)
 
     async def count_unfinished(self) -> int:
         async with sybline.connect(self._url) as broker:
-            queues = [await broker.queue_info(each) for each in QUEUES]
+            queues = [await broker.queue_info(each) for each in self._queues]
         return sum(each.ready + each.leased + each.scheduled + each.delayed for each in queues)
 
     async def read_dead_letters(self) -> set[str]:
         """Return the names of the tasks that are dead letters."""
         names = set()
         async with sybline.connect(self._url) as broker:
-            for queue in [each + ("-dlq" if self.plan.framework == "celery" else ".XQ") for each in QUEUES]:
+            for queue in [each + (".XQ" if self.plan.framework == "dramatiq" else "-dlq") for each in self._queues]:
                 count = (await broker.queue_info(queue)).ready
                 async with broker.consume(queue, prefetch=count + 1) as consumer, asyncio.timeout(HANG_S):
                     for _ in range(count):
                         call = json.loads((await consumer.receive()).body)
                         arguments = call[:2] if isinstance(call, list) else (call["args"], call["kwargs"])
-                        names.update(re.findall(r'"([a-z]+-\w+-\d+(?:/\w+)?)"', json.dumps(arguments))[-1:])
+                        names.update(re.findall(r'"([a-z_]+-\w+-\d+(?:/\w+)?)"', json.dumps(arguments))[-1:])
         return names

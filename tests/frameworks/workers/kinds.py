@@ -15,7 +15,7 @@ PROGRAMS = "tests.frameworks.workers.programs"
 PACKAGES = ROOT / "build" / "workers"  # `make test SUITE=workers` installs dramatiq and nameko there.
 _INSTALLED = {"PYTHONPATH": f"{PACKAGES}:{ROOT}"}
 # The columns of the manual's table.
-RESUMING, CELERY_SETUP, SYBLINE_BROKER, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(6)
+RESUMING, CELERY_SETUP, SYBLINE_BROKER, TASKIQ, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(7)
 
 
 @dataclass(frozen=True)
@@ -67,6 +67,12 @@ def _send_with_client(url: str, queue: str, job: str) -> None:
         broker.publish(queue, job.encode())
 
 
+def _send_to_taskiq(url: str, queue: str, job: str) -> None:
+    message = {"task_id": job, "task_name": "job", "labels": {}, "args": [job], "kwargs": {}}
+    with sybline.connect(url).blocking() as broker:
+        broker.publish(queue, json.dumps(message).encode(), {"task_id": job, "task_name": "job"})
+
+
 def _celery(pool: str, settings: str) -> Kind:
     name = f"celery-{pool}-{settings}"
     column = {"defaults": EARLY_ACKS, "tutorial": CELERY_AMQP, "setup": CELERY_SETUP}[settings]
@@ -100,6 +106,14 @@ KINDS = {
             send=_send_to_nameko,
             environment=_INSTALLED,
             own_queue="evt-shop-job--orders.run",
+        ),
+        Kind(
+            name="taskiq",
+            column=TASKIQ,
+            scheme="sybline",
+            arguments=("-m", "taskiq", "worker", f"{PROGRAMS}.taskiq_app:broker", "-w1", "--max-async-tasks=2"),
+            send=_send_to_taskiq,
+            has_supervisor=True,
         ),
         Kind("get-loop", OTHER_AMQP, "amqp", ("-m", f"{PROGRAMS}.get_loop"), _publish),
         Kind("process-pool", RESUMING, "sybline", ("-m", f"{PROGRAMS}.process_pool"), _send_with_client),

@@ -17,7 +17,7 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery.batcher import OnOutcome, Outcome
 from sybline.delivery.job_recorder import JobRecorder
-from sybline.delivery.job_records import Copy, RetryRecord, RunOutcome, RunRecord
+from sybline.delivery.job_records import ACKED_BLINDLY, Copy, RetryRecord, RunOutcome, RunRecord
 from sybline.delivery.rows import Row, Rows, split_rows
 from sybline.jobs.cancelling import describe_canceller
 from sybline.replication.calls.codec import decode_header
@@ -65,6 +65,7 @@ _WORKER_LEFT: Final = "The worker stopped consuming without an ack"
 _EXPIRED: Final = "The job was delivered after its expiry"
 _TOO_MANY: Final = "The member had too many running jobs to follow this one"
 _STOPPED: Final = "The member that had delivered the job was stopped"
+_ACK_ERRORS: Final = {ACKED: "", FAILED: _EXPIRED, UNKNOWN: ACKED_BLINDLY}  # By what the ack counts as.
 
 
 class _Run(Struct, gc=False):
@@ -85,6 +86,9 @@ class JobReader(Protocol):
 
     def read_start(self, body: memoryview, headers: bytes) -> tuple[str, int, int]:
         """Return a job's name, and the Unix times in ms before and after which its worker does not run it, or 0."""
+
+    def acks_failures(self, body: memoryview, headers: bytes) -> bool:
+        """Return whether every worker that runs this job over AMQP acks it after a failure too."""
 
     def may_have_eta(self, bodies: memoryview, headers: bytes) -> bool:
         """Return False if a quick search shows that no message of a row has an ETA."""
@@ -146,7 +150,7 @@ class JobCounter:
         worker = self._expect_records(queue, holder, counted.history)
         to_wall = machine.log_time_converter.wall_ms_at  # Log time leaves out a downtime of the cluster.
         now_ms, now_s, read_start = to_wall(self._log.now_ms()), self._clock.monotonic_s(), self._reader.read_start
-        published_ms, ready_ms = -1, 0
+        published_ms, ready_ms, is_amqp = -1, 0, machine.connection_of(holder) is not None
         for row in rows.rows if len(rows.rows) == rows.messages else split_rows(rows.rows):
             position, delivery = row.position, row.delivery
             if position in runs and not self._end_earlier_run(runs, position, delivery.acquired_count):
@@ -163,6 +167,8 @@ class JobCounter:
             if delivery.acquired_count == 1 and not starts_ms:
                 observe(totals, WAIT, now_ms - due_ms)
             acked = FAILED if 0 < expires_ms <= sent_ms else ACKED  # The worker will ack it without a run.
+            if is_amqp and self._reader.acks_failures(row.bodies, row.headers):
+                acked = UNKNOWN
             nacked = FAILED if 0 < counted.attempts <= delivery.failures + 1 else REQUEUED
             began_s = now_s + (started_ms - now_ms) / 1000
             run = _Run(totals, began_s, acked, nacked, delivery.acquired_count, counted.history, starts_ms is not None)
@@ -232,7 +238,7 @@ class JobCounter:
                 self._runs -= 1
                 if has_run:
                     if is_ack:
-                        self._end(run, run.acked, "" if run.acked == ACKED else _EXPIRED)
+                        self._end(run, run.acked, _ACK_ERRORS[run.acked])
                     else:
                         self._end(run, FAILED if is_reject else run.nacked, getattr(command, "error", ""))
                     observe(run.totals, RUN, int((now_s - run.began_s) * 1000))

@@ -13,6 +13,8 @@ OUTCOMES: Final = get_args(RunOutcome)
 Copy: TypeAlias = tuple[int, int]
 # Orders the runs of a history: a log time, the offset of the batch, and the number within that.
 Place: TypeAlias = tuple[int, int, int]
+# The error of a run that is `unknown` although it was acked. Searches compare it with stored records.
+ACKED_BLINDLY: Final = "taskiq acks a job over AMQP whether it has succeeded or failed; use sybline.taskiq"
 
 
 class RunRecord(Struct, array_like=True, gc=False):

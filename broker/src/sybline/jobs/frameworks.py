@@ -37,7 +37,7 @@ CELERY: Final = Framework(
         "APP is your application. This needs remote control and the prefork pool. The task does not run again.",
     ),
 )
-TASKIQ: Final = Framework("task_name", "task_id", retries="_retries")
+TASKIQ: Final = Framework("task_name", "task_id", retries="_retries", worker="taskiq-{pid}@{host}")
 DRAMATIQ: Final = Framework(
     "body:actor_name",
     "body:message_id",

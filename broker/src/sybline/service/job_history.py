@@ -168,7 +168,7 @@ class HistorySearch:
             return
         to_wall = self._scanner.machine().log_time_converter.wall_ms_at
         for run, (at_ms, offset, number) in zip(job_records.decode_runs(encoded), chunk.list_places(), strict=True):
-            if run.job_id in self._retries and run.outcome == "done":
+            if run.job_id in self._retries and (run.outcome == "done" or run.error == job_records.ACKED_BLINDLY):
                 _apply_retry(run, self._retries[run.job_id])
             if offset < chunk.end and self._wanted.accepts(run):
                 place = (at_ms - min(max(0, to_wall(at_ms) - run.ended_ms), _LATE_MS), offset, number)

@@ -6,7 +6,7 @@ from typing import Final
 
 from sybline.amqp_codec.fields import with_length_prefix
 from sybline.delivery.job_records import Copy, RetryRecord
-from sybline.jobs.frameworks import CELERY, list_fields
+from sybline.jobs.frameworks import CELERY, TASKIQ, list_fields
 from sybline.jobs.unknown_jobs import WAITED_HEADER
 from sybline.service.message_content import MessageContent, may_have_name
 from sybline.state_machine.commands import Enqueue, EnqueueFrame
@@ -27,6 +27,7 @@ _TASK: Final = re.compile(rb"%b(?:S\0\0\0|(?<=\x0a%b)\x12)[\x01-\x7f]" % (_NAME,
 _TABLE: Final = b"F\0"  # The start of a nested AMQP table, which may have its own `task`.
 # These headers unless they are null, by the last byte but one of _TASK: in AMQP's form, and in protobuf.
 _TIMES: Final = {0: (_ETA + b"S", _EXPIRES + b"S"), 0x12: (_ETA + b"\x12", _EXPIRES + b"\x12")}
+_TASKIQ_NAME: Final = TASKIQ.name.encode()
 _JSON_START: Final = ord("{")
 _WAITED: Final = re.compile(WAITED_HEADER.encode())  # A worker that does not know a job sends it again with this.
 _DIGITS_MAX: Final = 15
@@ -44,6 +45,9 @@ class FrameworkJobReader:
             return "", 0, 0
         content = MessageContent(body, headers, "")
         return content.job(), content.eta_ms(), content.expires_ms()
+
+    def acks_failures(self, body: memoryview, headers: bytes) -> bool:
+        return headers.find(_TASKIQ_NAME) >= 0 and MessageContent(body, headers, "").framework() is TASKIQ
 
     def may_have_eta(self, bodies: memoryview, headers: bytes) -> bool:
         has_key = bodies and bodies[0] == _JSON_START and any(map(bytes(bodies).__contains__, _ETA_KEYS))

@@ -1,13 +1,15 @@
-"""Points a Celery application or a dramatiq broker at a test's virtual host, and back."""
+"""Points a Celery application, or a broker of dramatiq or taskiq, at a test's virtual host, and back."""
 
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import product
 from typing import Any, Final
 
 import pytest
 
+from sybline.client.broker import connect
 from sybline.testing.job_names import JobNames
 
 # They override every other source of Celery's settings, and workers in child processes inherit them.
@@ -110,3 +112,12 @@ def dramatiq_at(broker: Any, url: str) -> Iterator[None]:
         finally:
             broker.close()
     broker.queues_pending |= broker.queues
+
+
+@contextmanager
+def taskiq_at(broker: Any, url: str) -> Iterator[None]:
+    """Let a broker use this URL for the duration of a block. One of another class fails, as it lacks these names."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(broker, "_connect", partial(connect, url))
+        patch.setattr(broker, "_clients", {})
+        yield

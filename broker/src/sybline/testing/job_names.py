@@ -1,8 +1,12 @@
 """Keeps a wrong job name, which matches nothing, from making an assertion pass."""
 
+import re
 import warnings
 from collections.abc import Callable, Iterable
 from difflib import get_close_matches
+from typing import Final
+
+_PACKAGE: Final = re.compile("[.:]")  # The end of a name's package. taskiq writes `module:function`.
 
 
 class JobNames:
@@ -21,12 +25,12 @@ class JobNames:
             return
         own = {each for read in self.registries for each in read()}
         known = sorted(own | self.seen)
-        full = [each for each in known if each.endswith(f".{name}")]
+        full = [each for each in known if each.endswith((f".{name}", f":{name}"))]
         similar = full or get_close_matches(name, known)
         text = f"no task or actor is named {name!r}" + (f"; did you mean {similar[0]!r}?" if similar else ".")
         text += " If it is another application's, add it to `sybline_vhost.known_names`."
-        packages = {each.partition(".")[0] for each in own} - {"celery"}
-        is_own = name.partition(".")[0] in packages if "." in name else bool(packages and similar)
+        packages = {_PACKAGE.split(each)[0] for each in own} - {"celery"}
+        is_own = _PACKAGE.split(name)[0] in packages if _PACKAGE.search(name) else bool(packages and similar)
         if full or (is_strict and is_own) or not allows_foreign:
             raise ValueError(text)
         if self.registries:

@@ -1,5 +1,6 @@
 """A job as a test sees it, with the arguments that a worker would get."""
 
+import json
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
@@ -7,7 +8,7 @@ from typing import Any, Final
 
 from sybline.client.headers import Headers
 from sybline.client.job_views.values import StoredJob
-from sybline.jobs.frameworks import CELERY, DRAMATIQ, field_of
+from sybline.jobs.frameworks import CELERY, DRAMATIQ, TASKIQ, field_of
 
 STATES: Final = ("waiting", "scheduled", "running", "retrying", "failed")
 
@@ -40,12 +41,12 @@ class Job:
 
     @property
     def args(self) -> tuple[Any, ...]:
-        """The positional arguments of a Celery task or a dramatiq actor."""
+        """The positional arguments of its task or actor."""
         return tuple(self._call["args"])
 
     @property
     def kwargs(self) -> dict[str, Any]:
-        """The keyword arguments of a Celery task or a dramatiq actor."""
+        """The keyword arguments of its task or actor."""
         return dict(self._call["kwargs"])
 
     @cached_property
@@ -57,11 +58,13 @@ class Job:
             options = {"content_type": kind, "content_encoding": encoding, "accept": {kind}}
             args, kwargs, _ = Message(self.body, headers=dict(self.headers), **options).decode()
             return {"args": args, "kwargs": kwargs}
+        if TASKIQ.name in self.headers:
+            return json.loads(self.body)
         if f'"{field_of(DRAMATIQ.name)}"'.encode() in self.body:
             import dramatiq
 
             return dramatiq.get_encoder().decode(self.body)
-        raise ValueError(f"{self.name} is neither a Celery task over AMQP nor a dramatiq job; read its body instead")
+        raise ValueError(f"{self.name} is no job of Celery, dramatiq or taskiq; read its body instead")
 
 
 def as_test_job(job: StoredJob) -> Job:

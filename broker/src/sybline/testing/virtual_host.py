@@ -13,7 +13,7 @@ from sybline.client.connections.connection import Connection
 from sybline.client.connections.http2 import Http2Channel
 from sybline.client.listing import list_all
 from sybline.client.loop_thread import LoopThread
-from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at
+from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at, taskiq_at
 from sybline.testing.job_names import JobNames
 from sybline.testing.member_process import FixtureMember
 from sybline.testing.queued_jobs import STATES, Job, as_test_job
@@ -70,6 +70,11 @@ class VirtualHost:
         """Connect a `SyblineBroker` to this virtual host until the test ends."""
         self._stack.enter_context(dramatiq_at(broker, self.amqp_url))
         self._names.registries.append(broker.get_declared_actors)
+
+    def use_taskiq(self, broker: Any) -> None:
+        """Connect a `sybline.taskiq.SyblineBroker` to this virtual host until the test ends."""
+        self._stack.enter_context(taskiq_at(broker, self.url))
+        self._names.registries.append(broker.get_all_tasks)
 
     def jobs(self, name: str | None = None, *, state: str | None = None) -> list[Job]:
         """Return the jobs that are not done, by the name of their queue, and then in its order.

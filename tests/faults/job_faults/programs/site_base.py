@@ -25,6 +25,8 @@ OUTAGE_DELAYS_S = range(2, 10)  # Each second of the backend's outage, one task 
 OUTAGE_LIMIT_S = 5  # A time limit that passes while a task waits for the backend.
 
 database = {"HOST": "127.0.0.1", "PORT": SCENE["postgres"], "NAME": "postgres", "USER": "postgres"}
+if not SCENE["has_database"]:
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 settings.configure(
     DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "CONN_MAX_AGE": None, **database}},
     INSTALLED_APPS=["django_celery_results"] if SCENE["backend"] == "django" else [],

@@ -8,6 +8,7 @@ from msgspec import structs
 
 from sybline import limits
 from sybline.delivery import job_counter
+from sybline.delivery.job_records import ACKED_BLINDLY
 from sybline.errors import NoLeader
 from sybline.state_machine.commands import SetClock
 from sybline.telemetry.job_metrics import render_job_metrics
@@ -17,7 +18,7 @@ from tests.support.cluster import ADMIN
 from tests.support.definitions import log_in
 from tests.support.python_client import connect
 from tests.support.tenants import confirming, publish
-from tests.support.waiting import wait_for
+from tests.support.waiting import wait_for, wait_until
 
 INVOICE = "facturación.tasks.pdf.render_and_send_monthly_invoice"
 
@@ -152,9 +153,8 @@ async def test_downtime_of_the_cluster_is_wait_and_an_expired_task_has_failed(ap
         lambda retries: (b"[]", {"task": "sync", "retries": retries}),
         lambda retries: (json.dumps({"headers": {"task": "sync", "retries": retries}, "properties": {}}).encode(), {}),
         lambda retries: (json.dumps({"actor_name": "sync", "options": {"retries": retries}}).encode(), {}),
-        lambda retries: (b"{}", {"task_name": "sync"} | ({"_retries": str(retries)} if retries else {})),
     ],
-    ids=["celery", "celery's envelope", "dramatiq", "taskiq"],
+    ids=["celery", "celery's envelope", "dramatiq"],
 )
 async def test_run_that_publishes_its_retry_is_no_success_while_the_retry_waits(api, worker, message):
     for retries in (0, 1):
@@ -165,6 +165,23 @@ async def test_run_that_publishes_its_retry_is_no_success_while_the_retry_waits(
     await worker.idle(60)
     await worker.run()
     assert await outcomes(api) == {"sync": (1, 1, 0, 0)}
+
+
+async def test_ack_of_taskiq_over_amqp_is_no_success(api, broker, worker):
+    await broker.update_queue("q", job_history_ms="1h")
+    job = {"task_name": "sync", "task_id": "7"}
+    for headers in (job, job | {"_retries": "1"}):
+        await publish(worker.channel, "q", b"{}", headers=headers)
+    await worker.run()
+    await worker.run()
+    assert await outcomes(api) == {"sync": (0, 1, 0, 2)}
+
+    async def read_runs():
+        runs = (await broker.job_history("q")).runs
+        return runs if len(runs) == 2 else None
+
+    last, first = await wait_until(read_runs, what="both records")
+    assert (first.outcome, last.outcome, last.error) == ("retried", "unknown", ACKED_BLINDLY)
 
 
 async def test_retry_counts_in_the_queue_that_it_names_and_not_in_one_with_that_routing_key(broker, api, worker):

@@ -47,11 +47,13 @@ _PATH: Final = "/sybline.v1.Streams/Publish"
 class PublishStream:
     """The unconfirmed frames of a publisher, and the task that sends them."""
 
+    _producer_prefix = b""
+
     def __init__(self, connection: Connection, timeout: float) -> None:
         self._connection = connection
         self._timeout = timeout
         self._limit_s = effective_timeout_s(None, timeout)
-        self._producer = secrets.token_bytes(16)
+        self._producer = self._new_producer()
         self._next = 1  # The next sequence number.
         self._open = Frame()  # The frame that accepts new messages.
         self._full: deque[Frame] = deque()
@@ -69,6 +71,9 @@ class PublishStream:
         self._is_blocked = False  # An alarm has ended the last RPC.
         self._order = connection.order
         self._order.publishers.add(self)
+
+    def _new_producer(self) -> bytes:
+        return self._producer_prefix + secrets.token_bytes(16 - len(self._producer_prefix))
 
     # --- frames ---
     def _begin_frame(self, frame: Frame) -> None:
@@ -217,7 +222,7 @@ class PublishStream:
 
     def _reset_producer(self) -> None:
         """Switch to a new producer id, and renumber the unconfirmed frames."""
-        self._producer, self._next = secrets.token_bytes(16), 1
+        self._producer, self._next = self._new_producer(), 1
         for frame in self._sent:
             self._assign_sequence(frame)
 

@@ -16,6 +16,7 @@ from sybline.client.publishing.frame import MESSAGE_COST, Confirm, Frame, Skippe
 from sybline.client.publishing.payload import Body, check_key, check_size, to_batch, to_bytes
 from sybline.client.publishing.publish_options import DEFAULT_OPTIONS, PublishKeywords, PublishOptions, read_options
 from sybline.client.publishing.publish_stream import PublishStream
+from sybline.jobs.follow_ups import FOLLOW_UP_PREFIX
 
 # The size limit of a frame; a larger message is sent alone. Doubling it gives a program that does not wait for confirms
 # 10 % more messages/s, but adds 25 % to the latency of other publishers.
@@ -265,3 +266,9 @@ class Publisher(PublishStream):
         if self._headers is None or self._headers.items != tuple(headers.items()):
             self._headers = encode_headers(headers)
         return self._headers
+
+
+class FollowUpPublisher(Publisher):
+    """Publishes what a job's ack waits for, such as its retry. That passes an alarm and a full queue (T-17)."""
+
+    _producer_prefix = FOLLOW_UP_PREFIX
