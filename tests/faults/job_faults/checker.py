@@ -20,7 +20,7 @@ PREFETCHED_S = 4.0  # A job that was delivered during a fault may start this lon
 _LOG_TIME_S = 0.1  # The broker's clock may differ from ours by this much.
 _INPUTS = {"joined": 4, "chained": 1}  # The number of results that the last task of a view takes.
 _WITH_CALLBACKS = ("linked-", "failing-")  # Their callbacks add `/success` and `/error`.
-_SEND_ERRORS = ("OperationalError", "ConnectionClosed", "ConnectionFailed", "SendTaskError")
+_SEND_ERRORS = ("OperationalError", "ConnectionClosed", "ConnectionFailed", "SendTaskError", "ConnectionError")
 
 
 @dataclass(frozen=True)

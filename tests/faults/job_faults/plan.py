@@ -11,7 +11,7 @@ ENDING_LEASES = ("lost-majority",)  # A member ends all its leases after a long 
 POOLS = {"celery": ("threads", "solo", "eventlet", "prefork", "gevent"), "dramatiq": ("threads", "gevent")}
 _APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
 # No seed stands for these, so that each keeps its meaning. They have their results in the cluster. By name: the pools.
-ON_REQUEST = {"taskiq": ("asyncio", "asyncio")}
+ON_REQUEST = {"django": ("prefork", "threads"), "taskiq": ("asyncio", "asyncio")}
 _LAYERS = ("", "celery-5.6")
 
 

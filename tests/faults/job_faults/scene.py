@@ -154,6 +154,8 @@ class Scene:
     def _list_programs(self) -> dict[str, list[str]]:
         module = f"{self.plan.framework}_site"
         webs = {name: ["-c", f"import {module}; {module}.web()"] for name in self.webs}
+        if self.plan.framework == "django":
+            return {name: ["-c", f"import {module}; {module}.worker({_SLOTS})"] for name in self.pools} | webs
         if self.plan.framework == "taskiq":
             worker = ["-m", "taskiq", "worker", f"{module}:broker", "--workers", "1", "--max-async-tasks", _SLOTS]
             return dict.fromkeys(self.pools, worker) | webs
