@@ -54,6 +54,7 @@ nav:
       - Set up:
           - celery.md
           - celery-from-redis.md
+          - django.md
           - jobs.md
           - celery-removal.md
       - Write tasks:

@@ -83,8 +83,11 @@ jobs:  ## real workers: each shape of a task against each outcome on the newest 
 	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/frameworks/jobs/taskiq_column.py \
 	  tests/frameworks/jobs/test_celery_workers.py tests/frameworks/jobs/test_celery_pools.py tests/frameworks/jobs/test_celery_slots.py
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/django
-	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.*' django-tasks-celery==0.1.1
-	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/frameworks/jobs/django_tasks.py
+	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.0.*' pytest
+	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/frameworks/jobs/test_django.py
+
+django:  ## Django's own tests of tasks, in build/django-suite
+	$(BIN)/python -m tests.frameworks.django_suite
 
 comparison:  ## applications with and without `setup`, on real workers (needs redis-server); FORM=long or pre, K=expression
 	COMPARISON_FORM=$(FORM) $(BIN)/pytest -n $(WORKERS) --dist worksteal --durations=5 \
@@ -172,9 +175,9 @@ mutations:  ## switch off each safety rule and see that the simulator finds it
 chaos:  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; STREAMS=1: streams; CONSERVATION=1: only with random options; DAMAGES=n: only the guarantees, with n damaged files; OPERATIONS=1: only alarms, and rollbacks beside backups
 	$(BIN)/python -m tests.faults.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(DAMAGES),--damages $(DAMAGES)) $(if $(OPERATIONS),--operations) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
-chaos-jobs:  ## a Django application with Celery or dramatiq on failing members (needs PostgreSQL and redis-server); SEED=first, N=seeds, RELEASE=commit, FAULTS="hang crash", SLACK=seconds
+chaos-jobs:  ## a Django application with Celery or dramatiq on failing members (needs PostgreSQL and redis-server); SEED=first, N=seeds, RELEASE=commit, FAULTS="hang crash", SLACK=seconds, APP=django or taskiq
 	$(BIN)/python -m tests.faults.job_faults $(if $(SEED),--seed $(SEED)) $(if $(N),--seeds $(N)) $(if $(RELEASE),--release $(RELEASE)) \
-	  $(if $(FAULTS),--faults $(FAULTS)) $(if $(SLACK),--slack $(SLACK))
+	  $(if $(FAULTS),--faults $(FAULTS)) $(if $(SLACK),--slack $(SLACK)) $(if $(APP),--framework $(APP))
 
 chaos-members:  ## members come and go by the operator's commands while others are killed, with the checker
 	$(BIN)/python -m tests.faults.chaos.membership $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))

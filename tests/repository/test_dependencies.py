@@ -18,9 +18,10 @@ ALLOWED_IMPORTS = {
     "sybline.client": BARE,
     "sybline.celery": BARE | {"amqp", "billiard", "celery", "kombu"},
     "sybline.cli": BARE | {"rich", "shtab"},
+    "sybline.django": BARE | {"amqp", "billiard", "celery", "django", "kombu"},
     "sybline.dramatiq": BARE | {"dramatiq", "pika"},
     "sybline.taskiq": BARE | {"taskiq", "taskiq_dependencies"},
-    "sybline.testing.fixtures": BARE | {"celery", "dramatiq", "kombu", "pika", "pytest"},
+    "sybline.testing.fixtures": BARE | {"celery", "django", "dramatiq", "kombu", "pika", "pytest"},
     "sybline.tracing": BARE | {"opentelemetry"},
 }
 # The commands for which docs/administration.md asks for sybline[broker]. They import its packages only when they run.

@@ -18,6 +18,7 @@ PINNED = {
     "HistoryFilter JobChange JobCounts JobFilter JobHistory JobInfo JobResult JobRun StoredJob",
     "sybline.celery": "BatchReport BatchTask UnsupportedBrokerError batch setup",
     "sybline.celery.beat": "Scheduler",
+    "sybline.django": "DummyBackend ImmediateBackend SyblineBackend",
     "sybline.dramatiq": "JobMiddleware SyblineBroker UnsupportedBrokerError",
     "sybline.taskiq": "DuplicateJobError JobCancelledError SyblineBroker WorkerLostError",
     "sybline.tracing": "instrument uninstrument",

@@ -15,7 +15,7 @@ PROGRAMS = "tests.frameworks.workers.programs"
 PACKAGES = ROOT / "build" / "workers"  # `make test SUITE=workers` installs dramatiq and nameko there.
 _INSTALLED = {"PYTHONPATH": f"{PACKAGES}:{ROOT}"}
 # The columns of the manual's table.
-RESUMING, CELERY_SETUP, SYBLINE_BROKER, TASKIQ, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(7)
+RESUMING, CELERY_SETUP, SYBLINE_BROKER, TASKIQ, DJANGO, CELERY_AMQP, OTHER_AMQP, EARLY_ACKS = range(8)
 
 
 @dataclass(frozen=True)
@@ -38,11 +38,15 @@ class Kind:
         return f"127.0.0.1:{member.amqp_port}" if self.scheme == "amqp" else member.address
 
 
-def _send_to_celery(url: str, queue: str, job: str) -> None:
+def _send_to_celery(url: str, queue: str, job: str, task: str = "job", **settings: object) -> None:
     with Celery(broker=url, set_as_current=False) as app:
-        app.conf.update(task_default_queue=queue, broker_transport_options={"confirm_publish": True})
+        app.conf.update(task_default_queue=queue, broker_transport_options={"confirm_publish": True}, **settings)
         with app.connection_for_write() as connection:
-            app.send_task("job", (job,), connection=connection)
+            app.send_task(task, (job,), connection=connection)
+
+
+def _send_to_django(url: str, queue: str, job: str) -> None:
+    _send_to_celery(url, queue, job, "__main__.run", task_queue_max_priority=200)
 
 
 def _publish(url: str, queue: str, body: str) -> None:
@@ -115,6 +119,7 @@ KINDS = {
             send=_send_to_taskiq,
             has_supervisor=True,
         ),
+        Kind("django", DJANGO, "amqp", ("-m", f"{PROGRAMS}.django_app"), _send_to_django),
         Kind("get-loop", OTHER_AMQP, "amqp", ("-m", f"{PROGRAMS}.get_loop"), _publish),
         Kind("process-pool", RESUMING, "sybline", ("-m", f"{PROGRAMS}.process_pool"), _send_with_client),
     )

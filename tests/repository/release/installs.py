@@ -116,7 +116,7 @@ def test_each_extra_is_tried():
 
 def test_broker_has_all_its_commands_and_the_broker_for_tests(broker_install):
     with_pytest = (f"sybline.testing.{name}" for name in ("fixtures", "frameworks", "virtual_host"))
-    left_out = ("sybline.celery", "sybline.dramatiq", "sybline.taskiq", "sybline.tracing", *with_pytest)
+    left_out = (*(f"sybline.{name}" for name in ("celery", "django", "dramatiq", "taskiq", "tracing")), *with_pytest)
     broker_install.run("python", "import_all.py", "sybline", *left_out)
     assert broker_install.run("python", "use_testing.py") == "in memory\n"
 
@@ -143,6 +143,12 @@ def test_celery_runs_a_task(tmp_path, wheel, url, amqp_port, versions):
         finally:
             worker.terminate()  # A kill would leave the pool's process behind.
             worker.wait(TIMEOUT_S)
+
+
+@with_both_versions
+def test_django_runs_a_task(tmp_path, wheel, url, amqp_port, versions):
+    amqp_url = f"amqp://{ADMIN}:{ADMIN_PASSWORD}@127.0.0.1:{amqp_port}"
+    assert Install(tmp_path, wheel, "django", versions).run("python", "use_django.py", amqp_url) == "5\n"
 
 
 @with_both_versions

@@ -3,7 +3,7 @@
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Final
 
 from sybline.addresses import format_amqp_url
@@ -13,6 +13,7 @@ from sybline.client.connections.connection import Connection
 from sybline.client.connections.http2 import Http2Channel
 from sybline.client.listing import list_all
 from sybline.client.loop_thread import LoopThread
+from sybline.testing.django_tasks import app_of_backend, thread_worker
 from sybline.testing.frameworks import ThreadWorkers, celery_at, dramatiq_at, taskiq_at
 from sybline.testing.job_names import JobNames
 from sybline.testing.member_process import FixtureMember
@@ -65,6 +66,14 @@ class VirtualHost:
             ValueError: The application is in eager mode, or requires TLS.
         """
         self._workers.append(self._stack.enter_context(celery_at(app, self.amqp_url, self._names)))
+
+    def use_django(self, alias: str = "default") -> None:
+        """Connect a `SyblineBackend` of Django's `TASKS` to this virtual host until the test ends."""
+        self.use_celery(app_of_backend(alias))
+
+    def django_worker(self, alias: str = "default") -> AbstractContextManager[object]:
+        """Return a block in which a thread runs that backend's tasks. Call `use_django` first."""
+        return thread_worker(app_of_backend(alias), self.amqp_url)
 
     def use_dramatiq(self, broker: Any) -> None:
         """Connect a `SyblineBroker` to this virtual host until the test ends."""

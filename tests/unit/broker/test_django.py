@@ -1,0 +1,103 @@
+"""The checks of `sybline.django`, and the states that it derives from stored records. Nothing here connects."""
+
+import json
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from sybline.django.options import list_problems
+from sybline.django.records import Record, Records
+from sybline.v1.results_pb2 import GetResultsResponse, Result
+
+URL = "amqp://user:secret@localhost"
+DECLARING = """
+import django
+from django.conf import settings
+from django.core.management import call_command
+from django.tasks import task
+from django.tasks.exceptions import InvalidTask
+
+tasks = {"default": {"BACKEND": "sybline.django.SyblineBackend", "OPTIONS": {"app": "nowhere.app"}}}
+tasks["at once"] = {"BACKEND": "sybline.django.ImmediateBackend"}
+settings.configure(INSTALLED_APPS=["sybline.django"], TASKS=tasks)
+django.setup()
+
+def send(context, account):
+    return account
+
+for options in ({"tenant": "context"}, {"retries": -1}, {"time_limit": "soon"}, {"debounce": 1, "unique": False}):
+    try:
+        task(takes_context=True, **options)(send)
+    except InvalidTask as error:
+        print(str(error).split()[1])
+print(task(backend="at once", takes_context=True, unique=["account"])(send).enqueue("acme").return_value)
+call_command("check")
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "text"),
+    [
+        ("url", "redis://user:secret@localhost", "amqp://"),
+        ("url", "amqp://user:secret@localhost:port", "amqp://"),
+        ("url", [], "amqp://"),
+        ("URL", URL, "did you mean url?"),
+        ("results", "soon", "duration"),
+        ("history", [], "history"),
+        ("send_timeout", 0, "positive"),
+        ("queues", {"default": {"rate_limit": "fast"}}, "rate_limit"),
+        ("queues", {"mail": {"rate_limit": "1/s"}}, "not in QUEUES"),
+        ("schedule", {"nightly": {"task": "os.getcwd", "cron": "0 3 * * *"}}, "is not a task"),
+        ("schedule", {"nightly": {"task": "shop.report", "cron": "0 25 * * *"}}, "nightly"),
+        ("schedule", {"nightly": {"task": "shop.report"}}, "either cron or every"),
+        ("schedule", {"nightly": None}, "nightly"),
+        ("imports", "shop", "a list"),
+        ("imports", ["no_such_module"], "no_such_module"),
+        ("celery", {"broker_use_tls": True}, "broker_use_tls"),
+    ],
+)
+def test_a_wrong_option_is_named_without_its_password(name: str, value: object, text: str) -> None:
+    [problem] = list_problems("default", {"OPTIONS": {"url": URL, name: value}})
+    assert problem.startswith(f"TASKS['default']['OPTIONS'][{name!r}]: ")
+    assert text in problem
+    assert "secret" not in problem
+
+
+@pytest.mark.parametrize("params", [{}, {"OPTIONS": None}, {"OPTIONS": {"url": URL}, "QUEUES": "mail"}])
+def test_an_entry_needs_a_broker_and_a_list_of_queues(params: dict[str, object]) -> None:
+    assert len(list(list_problems("default", params))) == 1
+
+
+@pytest.mark.slow
+def test_wrong_arguments_fail_a_declaration_and_wrong_options_only_the_check() -> None:
+    done = subprocess.run([sys.executable, "-c", DECLARING], capture_output=True, text=True, timeout=120)
+    assert done.stdout.split() == ["tenant", "retries", "time_limit", "debounce", "acme"], done.stderr
+    assert "(sybline.E001) TASKS['default']['OPTIONS']['app']" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("stored", "outcome", "status", "errors"),
+    [
+        ("RUNNING", "running", "RUNNING", []),
+        ("RUNNING", None, "READY", ["WorkerLostError"]),
+        ("RUNNING", "failed", "RUNNING", []),  # It was redriven.
+        ("RUNNING", "succeeded", "SUCCESSFUL", []),  # Another copy has ended.
+        ("READY", "cancelled", "FAILED", ["TaskRevokedError"]),
+        ("SUCCESSFUL", "cancelled", "FAILED", ["TaskRevokedError"]),
+        ("SUCCESSFUL", None, None, []),
+    ],
+)
+def test_the_outcome_corrects_a_record(
+    monkeypatch: pytest.MonkeyPatch, stored: str, outcome: str | None, status: str | None, errors: list[str]
+) -> None:
+    monkeypatch.setattr("sybline.django.records._now", lambda: "2027-01-01")
+    call = {"path": "shop.add", "backend": "default", "queue": "default", "priority": 0, "args": [], "kwargs": {}}
+    record = Record(id="7", ttl_ms=1, status=stored, enqueued_at="2027-01-01", **call)
+    results = [Result(key="django:7", value=json.dumps(vars(record) | {"later_field": 1}).encode())]
+    results += [Result(key="7", status=outcome, value=b"5")] if outcome else []
+    tunnel = SimpleNamespace(call=lambda *_, **__: GetResultsResponse(results=results))
+    _, current = Records(SimpleNamespace(amqp=SimpleNamespace(sybline_tunnel=tunnel))).read("7")
+    assert (current and current.status) == status
+    assert [path.rpartition(".")[2] for path, _ in (current.errors if current else [])] == errors
