@@ -241,7 +241,9 @@ class CommandLog:
         if machine.version >= versions.SUSPENDED_EXPIRY and len(self.log) % 500 in (101, 131):
             return ResumeExpiry(self._callers[0]) if machine.is_expiry_suspended else SuspendExpiry()
         if machine.version >= ChangeBatch.since and isinstance(command, BatchedChange) and len(self.log) % 4 == 0:
-            return ChangeBatch(command.caller, (command,))
+            is_too_new = type(command) is Unbind and machine.version < versions.BATCHED_UNBINDS
+            if not is_too_new:
+                return ChangeBatch(command.caller, (command,))
         if type(command) is EnqueueFrame and machine.version >= EnqueueNumbered.since and len(self.log) % 5 == 1:
             after, count = len(self.log) // 20, sum(run.count for run in command.runs)  # With resends and gaps.
             numbered = structs.replace(command, producer=b"amqp", after=after, sequence=after + count)

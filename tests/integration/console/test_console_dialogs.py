@@ -51,6 +51,20 @@ async def test_change_whose_response_is_lost_is_made_once_and_reported(page: Pag
     await fill(page, "Delete the jobs", "1 job deleted.")
 
 
+async def test_purge_is_not_repeated_by_a_console_that_lacks_its_response(page: Page, api: Api, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.console.responses._BYTES_MAX", 0)
+    async with connect(api) as broker:
+        await fail_jobs(broker, ("acme", "KeyError"))
+    await log_in(page)
+    await move_to(page, "/queues?name=pay-dlq&q=tenant:acme")
+    await page.get_by_role("button", name="Delete matching").click()
+    await page.get_by_label("Type pay-dlq").fill("pay-dlq")
+    await lose_the_response(page, "PurgeMatching", "Delete the jobs")
+    await page.get_by_role("button", name="Delete the jobs").click()
+    await expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Close this dialog, and check.")
+    await expect(page.get_by_role("button", name="Delete the jobs")).to_have_count(0)
+
+
 async def test_dialog_opens_once_and_ends_with_its_change_its_page_or_the_session(page: Page, api: Api) -> None:
     async with connect(api) as broker:
         await broker.create_queue("q")

@@ -119,6 +119,8 @@ def _dump_yaml(data: object, *, is_one_of_many: bool) -> str:
 # --- formatting ---
 
 _UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB")
+NO_VALUE: Final = "(none)"  # Filters accept it. A dash is more likely to be somebody's name.
+_EMPTY_CELLS: Final = dict.fromkeys(("JOB", "TENANT", "GROUP", "ERROR"), NO_VALUE)
 _KIB: Final = 1024
 _SPANS: Final = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s"))  # milliseconds
 
@@ -133,7 +135,7 @@ def format_table(rows: Sequence[tuple[str, ...]]) -> list[str]:
 def without_empty_columns(rows: Sequence[dict[str, str]]) -> list[tuple[str, ...]]:
     """Convert rows (column name -> cell) to a table with a header, omitting columns that are empty in every row."""
     columns = tuple(column for column in rows[0] if any(row[column] for row in rows))
-    return [columns, *(tuple(row[column] or "-" for column in columns) for row in rows)]
+    return [columns, *(tuple(row[column] or _EMPTY_CELLS.get(column, "-") for column in columns) for row in rows)]
 
 
 def format_bytes(size: float) -> str:

@@ -23,6 +23,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from sybline import limits
 from sybline.auth.https import ProviderError
 from sybline.client.errors import MEMBER_TOO_OLD_TEXT, read_reason
+from sybline.client.job_views.scans import UNREPEATABLE
 from sybline.client.listing import Calling
 from sybline.clock import Clock
 from sybline.console.assets import Assets
@@ -265,10 +266,8 @@ class Console:
 
     async def _first_queue_page(self, request: Request) -> Response:
         """Return the first page of queues, to show while the full list, which may take many calls, is loading."""
-        session, call_request = (
-            self._session(request),
-            pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE, with_waits=True),
-        )
+        session = self._session(request)
+        call_request = pb.ListQueuesRequest(page_size=_FIRST_PAGE_SIZE, with_waits=True)
         page: pb.ListQueuesResponse = await session.call("Queues.ListQueues", call_request)
         return JSONResponse(
             {"queues": self._record_samples_and_build_rows(session.vhost, page.queues), "total": page.total}
@@ -314,10 +313,8 @@ class Console:
 
     async def _get_job_queue(self, request: Request) -> Response:
         query, session = request.query_params, self._session(request)
-        found = await fetch_job_queue(
-            session, query.get("name", ""), query.getlist("tenant"), is_brief="brief" in query
-        )
-        return JSONResponse(found)
+        name, tenants = query.get("name", ""), query.getlist("tenant")
+        return JSONResponse(await fetch_job_queue(session, name, tenants, is_brief="brief" in query))
 
     async def _get_retries(self, request: Request) -> Response:
         name = request.query_params.get("name", "")
@@ -338,6 +335,8 @@ class Console:
         name = method.name if service.name in ("MQEndpoints", "Admin") else f"{service.name}.{method.name}"
 
         async def forward(call: Calling) -> dict[str, Any]:
+            if name in UNREPEATABLE and "syb-resent" in request.headers:
+                raise CallError("DEADLINE_EXCEEDED", TrustedText("the first response is lost"), "NOT_REPEATED")
             return message_to_json(await call(name, call_request))
 
         return await self._run_once(request, forward)

@@ -11,6 +11,7 @@ import grpc
 from sybline.client.connections.access import Access
 from sybline.client.connections.connection import IDEMPOTENCY_KEY, Connection
 from sybline.client.errors import classify
+from sybline.client.job_views.scans import UNREPEATABLE
 from sybline.v1 import mq_pb2
 
 CALL_S: Final = 10.0
@@ -49,7 +50,8 @@ class Gateway:
             more.append(("authorization", f"Bearer {token}"))
         ends_s = asyncio.get_running_loop().time() + within_s
         ask = partial(self._connection.ask, method, request, more=tuple(more), ends_s=ends_s, vhost=vhost)
-        return await (ask(at=at) if at else self._connection.retry_with_failover(ask, _should_fail_over, ends_s=ends_s))
+        is_retried = partial(_should_fail_over, may_repeat=method not in UNREPEATABLE)
+        return await (ask(at=at) if at else self._connection.retry_with_failover(ask, is_retried, ends_s=ends_s))
 
     async def log_in(self, username: str, password: str) -> str:
         """Return the token of a new session.
@@ -68,10 +70,11 @@ class Gateway:
         await self._connection.close()
 
 
-def _should_fail_over(error: grpc.aio.AioRpcError) -> bool:
+def _should_fail_over(error: grpc.aio.AioRpcError, *, may_repeat: bool = True) -> bool:
     """Return whether to retry on another member. Errors such as a full queue go straight to the user."""
     failure = classify(error)
-    return failure.is_unreachable or (failure.is_busy and failure.code == "UNAVAILABLE")
+    is_lost = failure.is_unreachable and (may_repeat or not failure.is_outcome_unknown)
+    return is_lost or (failure.is_busy and failure.code == "UNAVAILABLE")
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 import grpc
@@ -54,9 +54,7 @@ async def fetch_job_queue(session: UserSession, name: str, tenants: Sequence[str
     """Return the fields of `add_job_fields` for any queue. `waits` covers these tenants, or else some held ones."""
     most = job_queues.TENANTS_NAMED if is_brief else job_queues.TENANTS_NAMED_ALONE
     queue = await _get_queue(session, name, with_waits=True, groups=tenants, groups_max=most)
-    failed_name = job_queues.name_failed_queue(queue)
-    failed_in = await _unless_hidden(_get_queue(session, failed_name), None) if failed_name else None
-    described = _describe(queue, failed_in)
+    described = _describe(queue, await _find_failed_queue(session, queue))
     return {"name": name, "vhost": session.vhost, "is_job_queue": job_queues.is_job_queue(queue), **described}
 
 
@@ -75,10 +73,10 @@ async def _get_queue(session: UserSession, name: str, **fields: Any) -> pb.Queue
     return queue
 
 
-async def _unless_hidden[T](call: Awaitable[T], otherwise: T) -> T:
+async def _find_failed_queue(session: UserSession, queue: pb.Queue) -> pb.Queue | None:
     try:
-        return await call
+        return await _get_queue(session, name) if (name := job_queues.name_failed_queue(queue)) else None
     except grpc.aio.AioRpcError as error:
         if error.code() not in _HIDDEN:
             raise
-        return otherwise
+        return None

@@ -45,6 +45,7 @@ class RunFilter(NamedTuple):
             wanted.job_id in ("", run.job_id)
             and wanted.job in ("", run.job)
             and wanted.group in ("", run.group)
+            and not any({"job": run.job, "group": run.group}.get(name, run.error) for name in wanted.lacking)
             and (not self.outcomes or run.outcome in self.outcomes)
             and wanted.covers(run.ended_ms)
             and (not (wanted.error or wanted.error_type or wanted.cause) or wanted.accepts_error(run.error))

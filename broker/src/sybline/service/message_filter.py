@@ -46,12 +46,13 @@ class MessageFilter(NamedTuple):
     job_state: str = ""
     since_ms: int = 0  # Both are Unix times.
     until_ms: int = 0
+    lacking: tuple[str, ...] = ()  # The names of counted fields.
 
     @property
     def needs_content(self) -> bool:
         """Whether the body or the headers of a message decide."""
         texts = (self.contains, self.job, self.job_id, self.error, self.error_type, self.cause, self.job_state)
-        return any((self.headers, self.loose, *texts))
+        return any((self.headers, self.loose, self.lacking, *texts))
 
     @property
     def possible_states(self) -> frozenset[str]:
@@ -88,9 +89,10 @@ class MessageFilter(NamedTuple):
         """Return whether a preselected message matches."""
         if self.group and content.group != self.group:
             return False
-        for name, value in self.headers:
-            if content.header(name) != value:
-                return False
+        if self.headers and any(content.header(name) != value for name, value in self.headers):
+            return False
+        if self.lacking and any(_find_counted_field(name).read(message, content) for name in self.lacking):
+            return False
         if (self.job and content.job() != self.job) or (self.job_id and content.job_id() != self.job_id):
             return False
         if self.job_state and read_job_state(message, content) != self.job_state:

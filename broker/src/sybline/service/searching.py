@@ -8,7 +8,7 @@ from sybline.jobs.calls import describe_call
 from sybline.service.header_sets import read_header_set
 from sybline.service.message_content import MessageContent
 from sybline.util.error_texts import split_error, split_frame
-from sybline.util.text import escape_unprintable, is_short_for
+from sybline.util.text import escape_controls, escape_unprintable, is_short_for
 
 WORDS_MAX: Final = 16
 WORD_CHARACTERS_MAX: Final = 1_000
@@ -58,7 +58,7 @@ class LooseSearch:
         """Return whether a message with this error matches."""
         if self._error.casefold() not in error.casefold() and not is_shown_as(error, self._error):
             return False
-        if self._group not in ("", content.group.casefold()):
+        if self._group and escape_controls(self._group) != escape_controls(content.group.casefold()):
             return False
         if self._job and not is_short_for(self._job, content.job().casefold()):
             return False

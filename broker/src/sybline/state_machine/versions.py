@@ -160,6 +160,7 @@ UNROUTABLE_DELAYS: Final = 12  # Except over AMQP, a delayed exchange rejects a 
 EXTRA_RUNS: Final = 12  # A periodic job can get an extra run, which has a record of its own (F-25).
 OWN_PASSWORDS: Final = 12  # A user without an owner may change its own password, unless a role denies that.
 CHANGES_OF_ROLES: Final = 12  # One command assigns and unassigns several roles.
+BATCHED_UNBINDS: Final = 12  # A batch of changes can unbind a queue from a routing key.
 RESULTS: Final = 12  # The cluster keeps the results of jobs (ADR-0081).
 CANCELLED_JOBS: Final = (
     12  # A cancellation applies to a job: to its messages, and to its later retries and links (F-26).

@@ -45,8 +45,8 @@ def escape_unprintable(text: str) -> str:
 
 
 def is_short_for(short: str, name: str) -> bool:
-    """Return whether a text is a job's name, with or without its module."""
-    return f".{name}".endswith((f".{short}", f":{short}"))
+    """Return whether a text is a job's name, with or without its module, and as it is stored or as a table shows it."""
+    return any(f".{each}".endswith((f".{short}", f":{short}")) for each in (name, escape_controls(name)))
 
 
 def quote_for_log(value: object) -> str:

@@ -819,7 +819,7 @@ class RunningJob(_message.Message):
     def __init__(self, worker: _Optional[str] = ..., since_ms: _Optional[int] = ..., stop_command: _Optional[str] = ..., stop_advice: _Optional[str] = ...) -> None: ...
 
 class MessageFilter(_message.Message):
-    __slots__ = ("group", "headers", "states", "reason", "contains", "job", "job_id", "session", "error", "error_type", "since_ms", "until_ms", "cause", "job_state")
+    __slots__ = ("group", "headers", "states", "reason", "contains", "job", "job_id", "session", "error", "error_type", "since_ms", "until_ms", "cause", "job_state", "lacking")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -841,6 +841,7 @@ class MessageFilter(_message.Message):
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     JOB_STATE_FIELD_NUMBER: _ClassVar[int]
+    LACKING_FIELD_NUMBER: _ClassVar[int]
     group: str
     headers: _containers.ScalarMap[str, str]
     states: _containers.RepeatedScalarFieldContainer[MessageState]
@@ -855,7 +856,8 @@ class MessageFilter(_message.Message):
     until_ms: int
     cause: str
     job_state: str
-    def __init__(self, group: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., states: _Optional[_Iterable[_Union[MessageState, str]]] = ..., reason: _Optional[str] = ..., contains: _Optional[str] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., session: _Optional[str] = ..., error: _Optional[str] = ..., error_type: _Optional[str] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., cause: _Optional[str] = ..., job_state: _Optional[str] = ...) -> None: ...
+    lacking: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, group: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., states: _Optional[_Iterable[_Union[MessageState, str]]] = ..., reason: _Optional[str] = ..., contains: _Optional[str] = ..., job: _Optional[str] = ..., job_id: _Optional[str] = ..., session: _Optional[str] = ..., error: _Optional[str] = ..., error_type: _Optional[str] = ..., since_ms: _Optional[int] = ..., until_ms: _Optional[int] = ..., cause: _Optional[str] = ..., job_state: _Optional[str] = ..., lacking: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ScanProgress(_message.Message):
     __slots__ = ("complete", "cursor", "first_cursor", "scanned", "total")

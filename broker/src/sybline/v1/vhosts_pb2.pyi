@@ -178,7 +178,7 @@ class SetClaimResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class TopologyChange(_message.Message):
-    __slots__ = ("put_policy", "delete_policy", "define_queue", "configure_queue", "update_queue", "set_queue_access", "bind_queue", "update_exchange", "bind", "unbind")
+    __slots__ = ("put_policy", "delete_policy", "define_queue", "configure_queue", "update_queue", "set_queue_access", "bind_queue", "update_exchange", "bind", "unbind", "unbind_queue")
     PUT_POLICY_FIELD_NUMBER: _ClassVar[int]
     DELETE_POLICY_FIELD_NUMBER: _ClassVar[int]
     DEFINE_QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -189,6 +189,7 @@ class TopologyChange(_message.Message):
     UPDATE_EXCHANGE_FIELD_NUMBER: _ClassVar[int]
     BIND_FIELD_NUMBER: _ClassVar[int]
     UNBIND_FIELD_NUMBER: _ClassVar[int]
+    UNBIND_QUEUE_FIELD_NUMBER: _ClassVar[int]
     put_policy: PutPolicyRequest
     delete_policy: DeletePolicyRequest
     define_queue: _queues_pb2.DefineQueueRequest
@@ -199,7 +200,8 @@ class TopologyChange(_message.Message):
     update_exchange: _exchanges_pb2.UpdateExchangeRequest
     bind: _exchanges_pb2.BindRequest
     unbind: _exchanges_pb2.UnbindRequest
-    def __init__(self, put_policy: _Optional[_Union[PutPolicyRequest, _Mapping]] = ..., delete_policy: _Optional[_Union[DeletePolicyRequest, _Mapping]] = ..., define_queue: _Optional[_Union[_queues_pb2.DefineQueueRequest, _Mapping]] = ..., configure_queue: _Optional[_Union[_queues_pb2.ConfigureQueueRequest, _Mapping]] = ..., update_queue: _Optional[_Union[_queues_pb2.UpdateQueueRequest, _Mapping]] = ..., set_queue_access: _Optional[_Union[_queues_pb2.SetQueueAccessRequest, _Mapping]] = ..., bind_queue: _Optional[_Union[_queues_pb2.BindQueueRequest, _Mapping]] = ..., update_exchange: _Optional[_Union[_exchanges_pb2.UpdateExchangeRequest, _Mapping]] = ..., bind: _Optional[_Union[_exchanges_pb2.BindRequest, _Mapping]] = ..., unbind: _Optional[_Union[_exchanges_pb2.UnbindRequest, _Mapping]] = ...) -> None: ...
+    unbind_queue: _queues_pb2.UnbindQueueRequest
+    def __init__(self, put_policy: _Optional[_Union[PutPolicyRequest, _Mapping]] = ..., delete_policy: _Optional[_Union[DeletePolicyRequest, _Mapping]] = ..., define_queue: _Optional[_Union[_queues_pb2.DefineQueueRequest, _Mapping]] = ..., configure_queue: _Optional[_Union[_queues_pb2.ConfigureQueueRequest, _Mapping]] = ..., update_queue: _Optional[_Union[_queues_pb2.UpdateQueueRequest, _Mapping]] = ..., set_queue_access: _Optional[_Union[_queues_pb2.SetQueueAccessRequest, _Mapping]] = ..., bind_queue: _Optional[_Union[_queues_pb2.BindQueueRequest, _Mapping]] = ..., update_exchange: _Optional[_Union[_exchanges_pb2.UpdateExchangeRequest, _Mapping]] = ..., bind: _Optional[_Union[_exchanges_pb2.BindRequest, _Mapping]] = ..., unbind: _Optional[_Union[_exchanges_pb2.UnbindRequest, _Mapping]] = ..., unbind_queue: _Optional[_Union[_queues_pb2.UnbindQueueRequest, _Mapping]] = ...) -> None: ...
 
 class ApplyChangesRequest(_message.Message):
     __slots__ = ("changes", "dry_run")

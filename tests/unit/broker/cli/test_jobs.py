@@ -269,6 +269,26 @@ async def test_each_error_that_a_table_prints_selects_its_job(api, broker, typed
             assert [each["job_id"] for each in found] == ["a"], (table, command, shown)
 
 
+@pytest.mark.parametrize("by", ["tenant", "job"])
+async def test_missing_or_escaped_name_that_a_table_prints_selects_its_job(api, broker, typed, by):
+    await typed("queues update shop --job-history 1d")
+    names = {"a": "", "b": "x\u202ey", "c": "-"}
+    for id_, name in names.items():
+        job, tenant = (name, "acme") if by == "job" else ("shop.invoice", name)
+        await broker.publish(
+            "shop", b"[]", {"id": id_, "message-id": id_} | ({"task": job} if job else {}), group=tenant or None
+        )
+        async with broker.consume("shop") as consumer:
+            await (await consumer.receive()).reject(error="KeyError")
+    await api.server.services.gate.multiplexer.jobs.recorder.flush()
+    shown = [row.split()[1] for row in (await typed(f"jobs list --by {by}"))[1].splitlines()[1:4]]
+    assert shown == ["(none)", "-", "x\\u202ey"]
+    for name, value in zip(sorted(names.values()), shown, strict=True):
+        runs = json.loads((await typed(f"jobs history --output json --{by}", value))[1])["runs"]
+        assert [each[by] for each in runs] == [name]
+        assert (await typed(f"jobs retry --yes --{by}", value))[1].startswith("1 job retried")
+
+
 async def test_short_job_name_works_unless_it_fits_two_jobs(broker, typed):
     await fail(broker, "shop", "a")
     assert (await typed("jobs list --job invoice"))[1].count("shop.invoice") >= 2

@@ -11,9 +11,11 @@ from sybline.client.connections.access import Access
 from sybline.client.connections.connection import Connection
 from sybline.console.gateway import Gateway
 from sybline.v1 import accounts_pb2, mq_pb2
+from sybline.v1.queues_pb2 import PurgeMatchingRequest
 from tests.support.api_server import serving_api
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.ports import free_port
+from tests.support.python_client import total
 
 
 @pytest.mark.slow
@@ -71,4 +73,24 @@ async def test_a_message_is_stored_once_even_if_the_first_response_is_lost(monke
         await gateway.call(token, "SubmitMessage", mq_pb2.MessageInfo(routingKey="orders", data=b"x"))
         assert lost
         assert api.log.machine.ready_messages("orders") == 1
+        await gateway.close()
+
+
+async def test_purge_whose_response_is_lost_stays_within_its_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    ask = Connection.ask
+
+    async def lose(self: Connection, *asked: Any, **how: Any) -> Any:
+        await ask(self, *asked, **how)
+        raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, grpc.aio.Metadata(), grpc.aio.Metadata())
+
+    async with serving_api() as api, api.client() as client:
+        await client.create_queue("orders")
+        for _ in range(2):
+            await client.publish("orders", b"x")
+        gateway = Gateway(Access((api.address, api.address), "", ""))
+        token = await gateway.log_in(ADMIN, ADMIN_PASSWORD)
+        monkeypatch.setattr(Connection, "ask", lose)
+        with pytest.raises(grpc.aio.AioRpcError):
+            await gateway.call(token, "Queues.PurgeMatching", PurgeMatchingRequest(name="orders", all=True, count=1))
+        assert total(api, "orders") == 1
         await gateway.close()

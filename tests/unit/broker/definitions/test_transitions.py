@@ -16,6 +16,7 @@ from sybline.definitions.rabbitmq.export import read_export
 from sybline.service.errors import CallError
 from sybline.state_machine.commands import Tick
 from sybline.v1 import vhosts_pb2 as pb
+from sybline.v1.queues_pb2 import GetQueueRequest
 from tests.support.definitions import apply, cluster, log_in, read
 from tests.support.transitions import (
     CONDITIONS,
@@ -133,6 +134,23 @@ async def test_batch_that_exceeds_a_limit_only_in_total_changes_nothing(
         with pytest.raises(CallError, match="limit"):
             await client.call("Vhosts.ApplyChanges", pb.ApplyChangesRequest(changes=changes))
         assert await fetch_definitions(client.call) == before
+        api.log.machine.check_invariants()
+
+
+async def test_batch_replaces_routing_keys_but_leaves_a_queue_at_least_one() -> None:
+    async with cluster() as api:
+        await apply(client := log_in(api, "mover"), "queues: {q: {}}")
+
+        async def change(more: str, less: str) -> set[str]:
+            pairs = [*(("bind_queue", key) for key in more), *(("unbind_queue", key) for key in less)]
+            changes = [{kind: {"name": "q", "routing_key": key}} for kind, key in pairs]
+            await client.call("Vhosts.ApplyChanges", pb.ApplyChangesRequest(changes=changes))
+            return set((await client.call("Queues.GetQueue", GetQueueRequest(name="q"))).queue.routing_keys)
+
+        assert await change("ab", "q") == {"a", "b"}
+        with pytest.raises(CallError, match="at least one routing key"):
+            await change("c", "abc")
+        assert await change("", "a") == {"b"}
         api.log.machine.check_invariants()
 
 

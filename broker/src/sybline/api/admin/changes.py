@@ -53,6 +53,7 @@ class ChangeAdministration:
             "update_queue": queues.update_queue,
             "set_queue_access": queues.set_queue_access,
             "bind_queue": queues.bind_queue,
+            "unbind_queue": queues.unbind_queue,
             "update_exchange": exchanges.update_exchange,
             "bind": exchanges.bind,
             "unbind": exchanges.unbind,
@@ -72,7 +73,7 @@ class ChangeAdministration:
                 await asyncio.sleep(0)
                 if (rejected := self._context.machine().check_changes(part, now_ms)) is not None:
                     raise rejection_error(rejected)
-                if max(map(versions.required_state_version, part.commands)) > self._context.machine().version:
+                if versions.required_state_version(part) > self._context.machine().version:
                     raise MembersTooOld("`sybline members list` shows what holds the state version back")
             preview = self._context.machine().preview_changes(
                 batch, now_ms, self._context.settings.retention_grace_ms()

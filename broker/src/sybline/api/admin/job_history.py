@@ -81,15 +81,16 @@ class JobHistoryMethods:
 
 def _read_run_filter(request: pb.FindJobRunsRequest) -> RunFilter:
     given = request.filter
-    if others := [field.name for field, _ in given.ListFields() if field.name not in _CONDITIONS]:
+    names = [*(field.name for field, _ in given.ListFields() if field.name != "lacking"), *given.lacking]
+    if others := [name for name in names if name not in _CONDITIONS]:
         text = "a job history cannot be searched by {}; the conditions are {}"
         raise invalid("filter", text, others[0], TrustedText(", ".join(_CONDITIONS)))
     if unknown := [each for each in request.outcomes if each not in OUTCOMES]:
         text = "there is no outcome {}; the outcomes are {}"
         raise invalid("outcomes", text, unknown[0], TrustedText(", ".join(OUTCOMES)))
-    error = re.split(r"\W", given.error)[0]  # The rest may be as a table shows it, and not as it is stored.
-    texts = (given.job_id, given.job, given.group, error, *request.words)
-    return RunFilter(read_search(request), frozenset(request.outcomes), texts)
+    # The rest of each text may be as a table shows it, and not as it is stored.
+    starts = (given.job.partition("\\")[0], given.group.partition("\\")[0], re.split(r"\W", given.error)[0])
+    return RunFilter(read_search(request), frozenset(request.outcomes), (given.job_id, *starts, *request.words))
 
 
 def _describe_run(run: RunRecord) -> pb.JobRun:

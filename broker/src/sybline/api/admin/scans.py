@@ -370,6 +370,7 @@ def _read_filter(given: pb.MessageFilter, *, instead: str = "") -> MessageFilter
         job_state=given.job_state,
         since_ms=given.since_ms,
         until_ms=given.until_ms,
+        lacking=tuple(each.name for each in find_counted_fields(given.lacking)),
     )
     if instead and wanted == MessageFilter():
         raise invalid("filter", "the filter has no condition; {} acts on all messages", TrustedText(instead))

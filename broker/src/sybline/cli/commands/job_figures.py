@@ -5,7 +5,7 @@ from typing import Final
 
 from sybline.cli.commands.queue_messages import format_queue_command
 from sybline.cli.member_client import MemberClient
-from sybline.cli.output import CommandResult, format_duration, format_table, without_empty_columns
+from sybline.cli.output import NO_VALUE, CommandResult, format_duration, format_table, without_empty_columns
 from sybline.util.text import escape_controls, is_short_for
 from sybline.v1 import queues_pb2 as pb
 
@@ -22,7 +22,7 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
         return CommandResult(response, f"{subject} job figures; turn them on with `{command}`")
     unlisted = response.total - len(response.jobs)
     if job := getattr(arguments, "job", None):
-        names = {each.job for each in response.jobs if is_short_for(job, each.job)}
+        names = {each.job for each in response.jobs if is_short_for(job, each.job or NO_VALUE)}
         for other in [each for each in response.jobs if each.job not in ({job} & names or names)]:
             response.jobs.remove(other)
     none = f"no job {job} was counted in the last hour" if job else "no jobs were counted in the last hour"
@@ -36,7 +36,7 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
 def _describe(job: pb.JobFigures, *, with_queue: bool) -> dict[str, str]:
     return {
         "QUEUE": job.queue if with_queue else "",
-        "JOB": "(others)" if job.others else escape_controls(job.job) or "(no name)",
+        "JOB": "(others)" if job.others else job.job or NO_VALUE,
         "DONE": f"{job.done:,}",
         "RETRIED": f"{job.retried:,}",
         "FAILED": f"{job.failed:,}",

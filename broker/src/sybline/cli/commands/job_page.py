@@ -37,7 +37,7 @@ def job_as_dict(message: pb.StoredMessage) -> dict[str, Any]:
 async def _explain_wait(jobs: Jobs, job: FoundJob) -> list[dict[str, str]]:
     for place, message in job.messages[:1]:
         if message.state in DUE and message.job_state != "failed":
-            queue = await jobs.explain_waits(place, [message.group])
+            queue = await jobs.get_queue(place, with_waits=True, groups=[message.group])
             return [each for each in describe_waits(queue, jobs.arguments) if each["remedy"]]
     return []
 

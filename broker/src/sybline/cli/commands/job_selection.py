@@ -87,7 +87,7 @@ class JobSelection:
             await selection._load_all(pb.ListQueuesRequest(with_waits=with_waits))
         if resolves_job:
             scans = selection.list_scans(getattr(arguments, "state", None))
-            await selection.jobs.resolve_job(place for _, place in scans)
+            await selection.jobs.resolve_names([place for _, place in scans])
         return selection
 
     async def _load_named(self, name: str, covers_failed: bool) -> None:

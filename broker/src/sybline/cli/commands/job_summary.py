@@ -79,7 +79,7 @@ async def _explain(selection: JobSelection, queue: pb.Queue) -> pb.Queue:
         return queue
     most = job_queues.TENANTS_NAMED_ALONE if arguments.name else job_queues.TENANTS_NAMED
     with selection.noting(queue.name):
-        queue = await selection.jobs.explain_waits(queue.name, tenants, most)
+        queue = await selection.jobs.get_queue(queue.name, with_waits=True, groups=tenants, groups_max=most)
     return queue
 
 
@@ -97,24 +97,19 @@ async def _count_retries(selection: JobSelection, queues: Sequence[pb.Queue]) ->
 def describe_waits(queue: pb.Queue, arguments: Namespace) -> list[dict[str, str]]:
     """Return the reasons of a queue, each with its remedy."""
     return [
-        {
-            "kind": each.kind,
-            "tenant": each.group,
-            "text": each.text,
-            "remedy": _name_remedy(each, queue.name, arguments),
-        }
+        {"kind": each.kind, "tenant": each.group, "text": each.text, "remedy": _name_remedy(each, queue, arguments)}
         for each in job_queues.list_waits(queue)
     ]
 
 
-def _name_remedy(wait: pb.Wait, queue: str, arguments: Namespace) -> str:
+def _name_remedy(wait: pb.Wait, queue: pb.Queue, arguments: Namespace) -> str:
     tenant = flag_words("--tenant", wait.group)
     if wait.policy:
         return f"change the {wait.policy}"
     if wait.kind == "paused":
-        return format_queue_command(arguments, "resume", queue, *tenant)
+        return format_queue_command(arguments, "resume", queue.name, *tenant)
     if wait.kind in _LIMIT_FLAGS:
-        return format_queue_command(arguments, "update", queue, *tenant, *_LIMIT_FLAGS[wait.kind])
+        return format_queue_command(arguments, "update", queue.name, *tenant, *_LIMIT_FLAGS[wait.kind])
     return _ADVICE.get(wait.kind, "")
 
 

@@ -11,12 +11,7 @@ from sybline.cli.arguments import choice_kwargs, integer_parser, require_utf8
 from sybline.cli.command_groups import AdminCommand, CommandGroup, argument, mutually_exclusive
 from sybline.cli.commands import job_figures, job_history, job_page
 from sybline.cli.commands.job_changes import CANCEL, RETRY, RUN_NOW, ChangeCommand
-from sybline.cli.commands.job_selection import (
-    JobSelection,
-    add_job_filter,
-    parse_queue_name,
-    read_job_filter,
-)
+from sybline.cli.commands.job_selection import JobSelection, add_job_filter, parse_queue_name, read_job_filter
 from sybline.cli.commands.job_summary import summarise
 from sybline.cli.commands.queue_messages import format_queue_command, tabulate_counts
 from sybline.cli.commands.queue_texts import format_time_until

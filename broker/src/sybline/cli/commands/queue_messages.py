@@ -14,7 +14,7 @@ from sybline.cli.commands.filter_flags import list_conditions, list_filter_flags
 from sybline.cli.commands.queue_texts import describe_dead_letter_target, list_messages_table
 from sybline.cli.commands.scans import Counted, Jobs, describe_moved, note_others, read_limit, report_progress
 from sybline.cli.member_client import CommandFailed, MemberClient
-from sybline.cli.output import CommandResult, format_body_preview, format_table
+from sybline.cli.output import NO_VALUE, CommandResult, format_body_preview, format_table
 from sybline.cli.signals import run_shielded
 from sybline.client.job_views.queues import name_failed_queue
 from sybline.client.job_views.scans import Counts
@@ -128,7 +128,7 @@ def tabulate_counts(
         tallies.append({"by": name, "values": shown, "others": others, "cut": cut})
         if not counts.matched:
             continue
-        rows = [(f"{messages:,}", value or "(none)", examples.get(value, "")) for value, messages in top]
+        rows = [(f"{messages:,}", value or NO_VALUE, examples.get(value, "")) for value, messages in top]
         if others:
             rows.append((f"{others:,}", f"({format_count(len(values) - len(top), 'other value')}; see {top_flag})", ""))
         if cut:

@@ -4,7 +4,7 @@ import contextlib
 import sys
 import time
 from argparse import Namespace
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -12,9 +12,10 @@ import grpc
 
 from sybline.cli.arguments import UsageError, print_diagnostics
 from sybline.cli.member_client import CallFailed, MemberClient
+from sybline.cli.output import NO_VALUE
 from sybline.cli.signals import run_shielded
 from sybline.client.job_views.operations import JobOperations
-from sybline.client.job_views.scans import Scan, Take
+from sybline.client.job_views.scans import UNREPEATABLE, Scan, Take
 from sybline.util.text import escape_controls, format_count, is_short_for
 from sybline.v1 import queues_pb2 as pb
 
@@ -63,50 +64,50 @@ class Jobs(JobOperations):
 
     async def call(self, method: str, request: Any) -> Any:
         self.client.extend_deadline(self.arguments.timeout)
-        if (
-            isinstance(request, pb.PurgeMatchingRequest | pb.RunMatchingRequest | pb.CancelMatchingRequest)
-            and request.count
-        ):
+        if method in UNREPEATABLE and request.count:
             return await self.client.call_with_retries(method, request, repeated_for_s=0)  # A retry would change more.
-        if method.endswith("Matching"):
-            return await self.client.call_at_most_once(method, request)
-        return await self.client.call_with_retries(method, request)
+        call = self.client.call_at_most_once if method.endswith("Matching") else self.client.call_with_retries
+        return await call(method, request)
 
     def is_unsearchable(self, error: Exception) -> bool:
         codes = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.NOT_FOUND, grpc.StatusCode.UNIMPLEMENTED
         return isinstance(error, CallFailed) and error.code in codes
 
-    async def resolve_job(self, queues: Iterable[str]) -> None:
-        """Replace a `--job` without its module by the whole name in these queues, unless that is known.
+    async def resolve_names(self, queues: Sequence[str]) -> None:
+        """Find the stored names for a `--job` or a `--tenant` that is short, or as a table shows it.
 
-        The member compares whole names, so that no change covers two jobs. Only a change searches on for a second one.
+        The member compares whole names, so that no change covers two jobs or tenants.
         """
-        given, found = getattr(self.arguments, "job", None), set[str]()
-        if not given or getattr(self.arguments, "is_job_found", False):
-            return
+        self.arguments.stored_names = known = getattr(self.arguments, "stored_names", {})
+        for field, flag in (("job", "--job"), ("group", "--tenant")):
+            given = getattr(self.arguments, field, None)
+            if not given or field in known or not (field == "job" or given == NO_VALUE or "\\" in given):
+                continue
+            if len(found := await self._find_names(field, given, queues)) > 1:
+                raise UsageError(escape_controls(f"{flag} {given} fits {' and '.join(sorted(found)[:5])}; give one"))
+            if found and (name := known.setdefault(field, found.pop())) != given:
+                print_diagnostics([escape_controls(f"{flag} {given} stands for {name}")], kind="note: ")
+
+    async def _find_names(self, field: str, given: str, queues: Sequence[str]) -> set[str]:
+        """An exact name wins. Only a change searches on for a second one."""
+        found, fits = set[str](), is_short_for if field == "job" else lambda a, b: a in (b, escape_controls(b))
 
         def take(response: pb.CountMessagesResponse) -> bool:
-            found.update(each.value for each in response.tallies[0].values if is_short_for(given, each.value))
+            found.update(each.value for each in response.tallies[0].values if fits(given, each.value))
             return given in found or (bool(found) and not hasattr(self.arguments, "yes"))
 
         for queue in (each for each in queues if given not in found):
             try:
-                await self.run(Scan(pb.CountMessagesRequest(name=queue, by=["job"])), take)
+                await self.run(Scan(pb.CountMessagesRequest(name=queue, by=[field])), take)
             except CallFailed as error:
                 if not self.is_unsearchable(error):  # The command itself reports such a queue.
                     raise
-        self.arguments.is_job_found = bool(found)
-        if found and given not in found:
-            if len(found) > 1:
-                raise UsageError(escape_controls(f"--job {given} fits {' and '.join(sorted(found)[:5])}; give one"))
-            [self.arguments.job] = found
-            print_diagnostics([escape_controls(f"--job {given} stands for {self.arguments.job}")], kind="note: ")
+        return found & {given} or found
 
     async def run(self, scan: Scan, take: Take | None = None) -> Any:
-        if scan.request.filter.job and scan.method != "FindJobRuns":  # A history is searched loosely.
-            if not hasattr(self.arguments, "is_job_found"):  # `sybline jobs` has looked in all its queues.
-                await self.resolve_job([scan.request.name])
-            scan.request.filter.job = self.arguments.job
+        if scan.method != "FindJobRuns" and not hasattr(self.arguments, "stored_names"):  # A history is read loosely.
+            await self.resolve_names([scan.request.name])
+        _restore_values(scan.request.filter, getattr(self.arguments, "stored_names", {}))
         is_change, progress = scan.method.endswith("Matching"), scan.total.progress
 
         def describe() -> str:
@@ -131,6 +132,15 @@ class Jobs(JobOperations):
             case "RunMatching":
                 return describe_released(scan.done)
         return f"{scan.done:,} {'counted' if scan.method == 'CountMessages' else 'found'}"
+
+
+def _restore_values(wanted: pb.MessageFilter, stored_names: dict[str, str]) -> None:
+    for field in ("job", "group", "error", "error_type", "cause"):
+        if getattr(wanted, field) and field in stored_names:
+            setattr(wanted, field, stored_names[field])
+        elif getattr(wanted, field) == NO_VALUE:
+            wanted.ClearField(field)
+            wanted.lacking.append(field)
 
 
 def describe_moved(messages: int, queue: str) -> str:

@@ -11,6 +11,7 @@ from sybline.cli.credentials import load_secret
 from sybline.cli.member_client import CallFailed, CommandFailed, MemberClient
 from sybline.cli.output import CommandResult, format_table, with_owner_column, without_empty_columns
 from sybline.cli.prompts import ask_new_password
+from sybline.cli.signals import run_shielded
 from sybline.client.listing import list_all
 from sybline.console.user_changes import UserChanges
 from sybline.conventions.exchange_kinds import PREDECLARED, kind_from_proto
@@ -148,7 +149,7 @@ async def _create_user(client: MemberClient, arguments: Namespace) -> CommandRes
         roles=arguments.role,
         without_password=arguments.without_password,
     )
-    roles = await _changes(client).create(request, vars(arguments))
+    roles = await run_shielded(_changes(client).create(request, vars(arguments)))
     has = f"the roles {', '.join(roles)}" if roles else "no permissions yet: use `users assign` or `users allow`"
     return CommandResult(pb.CreateUserResponse(), f"user {arguments.name} has {has}")
 
@@ -157,7 +158,7 @@ async def _create_user(client: MemberClient, arguments: Namespace) -> CommandRes
 async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResult:
     if not expand_grants(vars(arguments)):
         raise CommandFailed("nothing to allow: give --producer or --consumer, or --celery or --dramatiq")
-    role = await _changes(client).allow(arguments.name, vars(arguments))
+    role = await run_shielded(_changes(client).allow(arguments.name, vars(arguments)))
     return CommandResult(pb.AssignRoleResponse(), f"user {arguments.name} has the permission through the role {role}")
 
 
@@ -169,7 +170,7 @@ async def _allow_user(client: MemberClient, arguments: Namespace) -> CommandResu
     confirm="Delete user {name}?",
 )
 async def _delete_user(client: MemberClient, arguments: Namespace) -> CommandResult:
-    remark = await _changes(client).delete(arguments.name)
+    remark = await run_shielded(_changes(client).delete(arguments.name))
     return CommandResult(pb.DeleteUserResponse(), f"user {arguments.name} is deleted{remark}")
 
 

@@ -51,15 +51,9 @@ class JobOperations(ABC):
         """Run a scan, and return its total. A subclass can report its progress."""
         return await scan.collect(self.call, take)
 
-    async def get_queue(self, name: str) -> pb.Queue:
+    async def get_queue(self, name: str, **fields: Any) -> pb.Queue:
         """Return a queue without its consumers."""
-        queue: pb.Queue = (await self.call("Queues.GetQueue", pb.GetQueueRequest(name=name))).queue
-        return queue
-
-    async def explain_waits(self, name: str, tenants: Sequence[str], most: int = 0) -> pb.Queue:
-        """Return a queue with the reasons why its jobs wait, also for these tenants, or else for `most` held ones."""
-        request = pb.GetQueueRequest(name=name, with_waits=True, groups=tenants, groups_max=most)
-        queue: pb.Queue = (await self.call("Queues.GetQueue", request)).queue
+        queue: pb.Queue = (await self.call("Queues.GetQueue", pb.GetQueueRequest(name=name, **fields))).queue
         return queue
 
     async def find(

@@ -20,6 +20,8 @@ _LIMITS: Final = {
     "RedriveMatching": ("count", "moved"),
     "RunMatching": ("count", "released"),
 }
+# Members do not deduplicate these, so a repetition could change more messages than their count.
+UNREPEATABLE: Final = ("Queues.PurgeMatching", "Queues.RunMatching", "Queues.CancelMatching")
 _SUMS: Final = ("matched", "purged", "moved", "released", "kept", "kept_encoded", "cancelled", "running", "stopped")
 
 

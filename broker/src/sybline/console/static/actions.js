@@ -255,12 +255,10 @@ export function actionsOf(name, state, done) {
         },
         async run({ keys }) {
           const { more, less } = compare(before, keys),
-            changes = more.map((key) => ({ bind_queue: { name, routing_key: key } }));
-          if (!listed(keys).length) throw new Error("A queue needs at least one routing key.");
-          if (!more.length && !less.length) return "Nothing was changed.";
-          // A batch cannot unbind. The new keys come first, because a member may reject one, and then nothing changes.
-          if (changes.length) await call("Vhosts/ApplyChanges", { changes });
-          for (const key of less) await call("Queues/UnbindQueue", { name, routing_key: key });
+            change = (kind) => (key) => ({ [kind]: { name, routing_key: key } }),
+            changes = [...more.map(change("bind_queue")), ...less.map(change("unbind_queue"))];
+          if (!changes.length) return "Nothing was changed.";
+          await call("Vhosts/ApplyChanges", { changes });
           return "The routing keys were updated.";
         },
       });

@@ -43,15 +43,10 @@ let renewedMs = 0;
 let refreshing = null;
 let refreshProblem = "";
 
-/** Note that a person is at the console. All tabs share one login. */
-const noteUse = () => localStorage.setItem(USED, Date.now());
-
-/** Return for how long nobody has used any tab. */
-const idleMs = () => Date.now() - Number(localStorage.getItem(USED));
-
 async function refresh() {
   refreshProblem = "";
-  if (idleMs() < IDLE_MS) return (await parse(await send("sso-refresh", { method: "POST" }))).is_logged_in;
+  const idleMs = Date.now() - Number(localStorage.getItem(USED));
+  if (idleMs < IDLE_MS) return (await parse(await send("sso-refresh", { method: "POST" }))).is_logged_in;
   await send("logout", { method: "POST" }); // This drops the refresh token.
   throw new Error("The session has ended, because the console was not used for 30 minutes.");
 }
@@ -82,7 +77,7 @@ async function read(route, options) {
 /** Fetch the data of a page, such as "members". */
 export const fetchData = (what, query) => read(what, { query, signal: AbortSignal.timeout(TIMEOUT_MS) });
 
-/** Let a dialog send the changes from now on, as `supervisor(attempt(headers), method)`. */
+/** Let a dialog send the changes from now on, as `supervisor(attempt(headers))`. */
 export const superviseChanges = (given) => (supervisor = given);
 
 /** Call a method of the gRPC API by its name, such as "Queues/PurgeQueue", by default in the current virtual host. */
@@ -90,7 +85,7 @@ export function call(method, request = {}, vhost = namedVhost()) {
   const options = { method: "POST", body: JSON.stringify(request), query: { vhost } };
   const attempt = (headers) =>
     read(`call/${method}`, { ...options, headers, signal: AbortSignal.timeout(CALL_TIMEOUT_MS) });
-  return supervisor && !READS.test(method) && !request.dry_run ? supervisor(attempt, method) : attempt();
+  return supervisor && !READS.test(method) && !request.dry_run ? supervisor(attempt) : attempt();
 }
 
 /** Return a text as the value of a `bytes` field. */
@@ -206,7 +201,7 @@ export const forget = () => localStorage.setItem(ME, JSON.stringify({ ...NOBODY,
 
 /** Renew the session of a person who is at the console. If it has expired, the pages notice at their next poll. */
 export function keepLoggedIn() {
-  noteUse();
+  localStorage.setItem(USED, Date.now()); // All tabs share one login.
   if (!user.username || Date.now() - renewedMs < Math.min(RENEW_MS, user.token_ends_in_ms / 4)) return;
   renewedMs = Date.now();
   send("call/Accounts/RenewSession", { method: "POST" }).catch(() => (renewedMs = 0));

@@ -80,7 +80,7 @@ function drawInput({ name, required, placeholder, ...field }) {
 }
 
 /** Send a change. While its response is lost, send it again under the same key whenever `wantsAgain(error)` says so. */
-async function sendOnce(attempt, method, wantsAgain) {
+async function sendOnce(attempt, wantsAgain) {
   const headers = { "Syb-Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") },
     endsMs = Date.now() + RESEND_MS;
   for (;;) {
@@ -88,9 +88,8 @@ async function sendOnce(attempt, method, wantsAgain) {
       return await attempt(headers);
     } catch (error) {
       if (error.status >= 400 && (error.status < 499 || error.status === 501)) throw error;
-      // If the console itself lacks the response, a second purge could delete further messages.
-      const isSafe = !(error.reason !== undefined && method === "Queues/PurgeMatching");
-      if (!(isSafe && (await wantsAgain(error)) && Date.now() < endsMs))
+      headers["Syb-Resent"] = "1";
+      if (error.reason === "NOT_REPEATED" || !(await wantsAgain(error)) || Date.now() > endsMs)
         throw Object.assign(new Error(`${UNKNOWN} Close this dialog, and check.`), { cause: error });
     }
   }
@@ -163,8 +162,8 @@ export function ask({
     return dialog.open && new Promise((resolve) => (answer = resolve));
   }
 
-  async function sendChange(attempt, method) {
-    const response = await sendOnce(attempt, method, wantsAgain).catch((error) => {
+  async function sendChange(attempt) {
+    const response = await sendOnce(attempt, wantsAgain).catch((error) => {
       if (hasChanged) error.message = `Only a part of the change was made. ${error.message}`;
       hasChanged ||= Boolean(error.cause);
       throw error;

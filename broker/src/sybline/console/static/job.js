@@ -107,8 +107,9 @@ function drawFinished(run) {
     ["Worker", run.worker],
     ["Job id", run.job_id],
   ];
-  const note = h("p.soft", "This job was found only in the history, which keeps no arguments.");
-  return h("section.card.whole", h("dl.pairs", pairs(facts)), drawError(run, run.outcome === "cancelled" ? "Why it ended" : "Why it failed"), note);
+  const note = h("p.soft", "This job was found only in the history, which keeps no arguments."),
+    error = drawError(run, run.outcome === "cancelled" ? "Why it ended" : "Why it failed");
+  return h("section.card.whole", h("dl.pairs", pairs(facts)), error, note);
 }
 
 const drawAttempts = (history) =>

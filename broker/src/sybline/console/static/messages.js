@@ -44,7 +44,7 @@ export function messageTable(name, onChange) {
 
   /** Return a button that does something to all messages of the search. */
   function actOnAll(label, open, kind) {
-    async function onclick() {
+    async function onclick({ currentTarget: made }) {
       if (box.value !== searched) search(box.value.trim()); // It was typed without Enter.
       const own = request;
       if (!own?.filter) return;
@@ -58,8 +58,7 @@ export function messageTable(name, onChange) {
       await open({ ...given, say, done: onChange }).catch((error) => say(error.message));
       made.disabled = isCounting = false;
     }
-    const made = button(label, onclick, kind);
-    return made;
+    return button(label, onclick, kind);
   }
   const redriveAll = actOnAll(t`Redrive matching`, redriveMatching),
     runAll = actOnAll("Run matching now", runMatching),

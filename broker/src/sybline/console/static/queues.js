@@ -233,11 +233,7 @@ export function queuesPage(main) {
     if (sort !== "name") matching.sort((a, b) => compare(a[sort], b[sort]) * (down ? -1 : 1));
     else if (down) matching.reverse();
     chips.forEach((chip, i) => chip.setAttribute("aria-pressed", String(i === view)));
-    heads.forEach((head, i) =>
-      COLUMNS[i][0] === sort
-        ? head.setAttribute("aria-sort", down ? "descending" : "ascending")
-        : head.removeAttribute("aria-sort"),
-    );
+    heads.forEach((head, i) => (head.ariaSort = COLUMNS[i][0] !== sort ? null : down ? "descending" : "ascending"));
     drawRows();
   }
 

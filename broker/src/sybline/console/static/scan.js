@@ -41,6 +41,7 @@ const KEY = [...KEYS, ...Object.keys(SYNONYMS)].join("|");
 const QUOTED = String.raw`"(?:[^"\\]|\\.)*"`;
 // A quoted text comes first, so that no key is found inside it.
 const TERM = new RegExp(String.raw`(?:^|\s)(?:${QUOTED}|(${KEY}):(?:\s+(?!\s|(?:${KEY}):))?(${QUOTED}|\S*))`, "g");
+const BIDI_ESCAPE = /\\u(?:061c|200[ef]|202[a-e]|206[6-9])/g; // As `visible` shows these characters.
 const WORD = new RegExp(String.raw`${QUOTED}(?!\S)|\S+`, "g");
 
 const toState = (label) => `MESSAGE_STATE_${(STATE_NAMES[label] ?? label).toUpperCase()}`;
@@ -68,7 +69,7 @@ export const pathOfWideSearch = (q, vhost) => link("search", { q, vhost });
 
 function unquote(text) {
   try {
-    return new RegExp(`^${QUOTED}$`).test(text) ? JSON.parse(text) : text;
+    return new RegExp(`^${QUOTED}$`).test(text) ? JSON.parse(text) : text.replace(BIDI_ESCAPE, (each) => JSON.parse(`"${each}"`));
   } catch {
     throw new Error(`${text} has an unknown escape. Write a backslash twice.`);
   }

@@ -24,7 +24,7 @@ from sybline.state_machine.commands.messages import (
     Subscribe,
     Unsubscribe,
 )
-from sybline.state_machine.commands.queues import Bind, ConfigureQueue, SetQueueAccess
+from sybline.state_machine.commands.queues import Bind, ConfigureQueue, SetQueueAccess, Unbind
 from sybline.state_machine.commands.results import StoreResults
 from sybline.state_machine.commands.sessions import CloseSession
 from sybline.state_machine.commands.streams import StoreOffset
@@ -83,9 +83,8 @@ class ConsumerBatch(Command, frozen=True, tag=10):
 
 
 # In the order of their execution. Options follow the final policies, and no access list denies another change.
-BatchedChange: TypeAlias = (
-    Bind | AddBinding | DeletePolicy | PutPolicy | ConfigureExchange | RemoveBinding | ConfigureQueue | SetQueueAccess
-)
+UndoableChange: TypeAlias = Bind | AddBinding | DeletePolicy | PutPolicy  # Only these can exceed a limit together.
+BatchedChange: TypeAlias = UndoableChange | ConfigureExchange | RemoveBinding | ConfigureQueue | Unbind | SetQueueAccess
 
 
 class ChangeBatch(Command, frozen=True, tag=117):
@@ -96,7 +95,8 @@ class ChangeBatch(Command, frozen=True, tag=117):
     since = versions.CHANGE_BATCHES
 
     def min_version_for_values(self) -> int:
-        return _min_version_for_parts(self.commands)
+        has_unbind = Unbind in map(type, self.commands)
+        return max(_min_version_for_parts(self.commands), versions.BATCHED_UNBINDS if has_unbind else versions.FIRST)
 
 
 BatchCommand: TypeAlias = ChangeBatch | EnqueueBatch | ConsumerBatch

@@ -6,25 +6,21 @@ meanwhile.
 
 from collections.abc import Callable, Generator, Iterable, Iterator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from sybline import limits
 from sybline.state_machine.batches import Execute
-from sybline.state_machine.commands import AddBinding, AnyCommand, Bind, ChangeBatch, DeletePolicy, PutPolicy
+from sybline.state_machine.commands import AddBinding, AnyCommand, Bind, ChangeBatch, DeletePolicy, PutPolicy, Unbind
+from sybline.state_machine.commands.batches import UndoableChange
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.queues.routing.exchanges import Binding
 from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import policy_admin
-from sybline.state_machine.vhosts.policies import (
-    batch_matching_budget,
-    compile_policy,
-    estimate_matching_steps,
-)
+from sybline.state_machine.vhosts.policies import batch_matching_budget, compile_policy, estimate_matching_steps
 from sybline.state_machine.vhosts.vhost import Vhost
 
 CHANGES_PER_SLICE: Final = 100
-_Undoable: TypeAlias = Bind | AddBinding | PutPolicy | DeletePolicy  # Only these can exceed a limit together.
 
 
 def split_batch(batch: ChangeBatch) -> Iterator[ChangeBatch]:
@@ -41,8 +37,8 @@ def validate_changes(
     for command in batch.commands:
         if command.caller != batch.caller:
             raise ValueError("every change in a batch must have the same caller as the batch")
-        if isinstance(decided := decide(state, meta, command), Rejected):
-            return decided
+        if isinstance(decided := decide(state, meta, command), Rejected) and decided.reason != Reason.LAST_BINDING:
+            return decided  # The batch may add another key, so `_check_last_keys` has that rule.
         if isinstance(command, PutPolicy):  # This also bounds the work of compiling.
             weight += compile_policy(command.policy, state.version).pattern.weight
             if weight > limits.POLICY_PATTERNS_WEIGHT_MAX:
@@ -57,15 +53,23 @@ def _check_matching_cost(vhost: Vhost) -> Rejected | None:
     return None
 
 
+def _check_last_keys(vhost: Vhost, batch: ChangeBatch) -> Rejected | None:
+    removed = {(each.queue, each.routing_key) for each in batch.commands if isinstance(each, Unbind)}
+    for queue in (vhost.queues[name] for name in sorted({name for name, _ in removed})):
+        if queue.keys and not queue.dead_letter_of and all((queue.name, key) in removed for key in queue.keys):
+            return Rejected(Reason.LAST_BINDING, queue.name)
+    return None
+
+
 def apply_batch(state: State, meta: Meta, batch: ChangeBatch, execute: Execute) -> Generator[None, None, AnyReply]:
     """Apply all changes, or reject the batch and change nothing."""
     if (rejected := (yield from _validate(state, meta, batch, execute))) is not None or not batch.commands:
         return rejected or Done()
     vhost = state.vhost_of(batch.caller)
     has_policies = any(isinstance(each, PutPolicy | DeletePolicy) for each in batch.commands)
-    rest = ChangeBatch(batch.caller, tuple(each for each in batch.commands if not isinstance(each, _Undoable)))
+    rest = ChangeBatch(batch.caller, tuple(each for each in batch.commands if not isinstance(each, UndoableChange)))
     undos: list[Callable[[], None]] = []
-    rejected = yield from _apply_undoable(state, meta, batch, execute, undos)
+    rejected = (yield from _apply_undoable(state, meta, batch, execute, undos)) or _check_last_keys(vhost, batch)
     if rejected is None and has_policies:
         rejected = _check_matching_cost(vhost)
     if rejected is None and any(isinstance(each, Bind) for each in batch.commands):
@@ -107,7 +111,7 @@ def _apply_undoable(
     state: State, meta: Meta, batch: ChangeBatch, execute: Execute, undos: list[Callable[[], None]]
 ) -> Generator[None, None, Rejected | None]:
     """Add the bindings and store the policies until one is rejected. No message is affected yet."""
-    for number, command in enumerate((each for each in batch.commands if isinstance(each, _Undoable)), 1):
+    for number, command in enumerate((each for each in batch.commands if isinstance(each, UndoableChange)), 1):
         undo, state.defers_policies = _prepare_undo(state.vhost_of(batch.caller), command), True
         reply = execute(state, meta, command)
         state.defers_policies = False
@@ -120,7 +124,7 @@ def _apply_undoable(
     return None
 
 
-def _prepare_undo(vhost: Vhost, command: _Undoable) -> Callable[[], None]:
+def _prepare_undo(vhost: Vhost, command: UndoableChange) -> Callable[[], None]:
     if isinstance(command, Bind):
         return partial(vhost.routing.unbind, command.routing_key, vhost.queues[command.queue])
     if isinstance(command, AddBinding):
