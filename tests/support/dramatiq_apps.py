@@ -13,7 +13,7 @@ from sybline.v1 import queues_pb2 as pb
 from tests.support.admin_cli import ask
 from tests.support.amqp import Amqp, serving_amqp
 from tests.support.celery_apps import url_of
-from tests.support.waiting import wait_for
+from tests.support.waiting import HANG_S, wait_for
 
 
 @asynccontextmanager
@@ -42,8 +42,16 @@ async def work_until(broker: Any, condition: Any) -> None:
         await wait_for(condition, what="the worker has done its part")
 
 
+async def result_of(broker: Any, message: Any) -> Any:
+    return await asyncio.to_thread(broker.get_results_backend().get_result, message, block=True, timeout=HANG_S * 1000)
+
+
 def queue(amqp: Amqp, name: str = "default") -> Any:
     return amqp.api.log.machine.queue(name)
+
+
+def count(amqp: Amqp, name: str = "default") -> int:
+    return len(list(amqp.api.log.machine.peek(name, 0)))
 
 
 async def peek(amqp: Amqp, name: str = "default") -> Any:

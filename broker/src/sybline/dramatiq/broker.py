@@ -7,29 +7,42 @@ from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from datetime import timedelta
-from functools import partial
+from functools import cached_property, partial
 from time import sleep
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from dramatiq import MessageProxy
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
 from dramatiq.common import q_name
 from dramatiq.errors import ConnectionClosed
-from dramatiq.middleware import SkipMessage
+from dramatiq.middleware import GroupCallbacks, SkipMessage
 from dramatiq.results import Results
 from dramatiq.worker import QUEUE_PREFETCH
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import AMQPConnectionError, AMQPError, ChannelClosedByBroker
 
 from sybline.amqp_codec import extensions
-from sybline.amqp_codec.properties import DELAY_HEADER, GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_UNTIL_HEADER
+from sybline.amqp_codec.properties import (
+    DELAY_HEADER,
+    GROUP_HEADER,
+    UNIQUE_KEY_HEADER,
+    UNIQUE_RULE_HEADERS,
+    UNIQUE_UNTIL_HEADER,
+)
 from sybline.client.amqp_workers.failover import Send, SendTimeoutError, read_send_timeout
 from sybline.client.amqp_workers.producers import ProducerPool
 from sybline.client.amqp_workers.resuming import Resumer, read_resume_options
-from sybline.dramatiq import unsent_links
+from sybline.dramatiq import cancelling, unsent_links
 from sybline.dramatiq.connections import WatchedConsumer, abandon, connect, set_default_tls, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
-from sybline.dramatiq.headers import build_headers, delivered_headers, is_worker_consumer, remaining_age_ms
+from sybline.dramatiq.headers import (
+    build_headers,
+    delivered_headers,
+    is_worker_consumer,
+    remaining_age_ms,
+    resend_headers,
+    take_lineage,
+)
 from sybline.dramatiq.job_ends import JobEnd, job_end
 from sybline.dramatiq.middleware import JobMiddleware
 from sybline.dramatiq.orphans import OrphanPoller
@@ -40,7 +53,12 @@ from sybline.jobs.endings import Ending
 from sybline.jobs.frameworks import DRAMATIQ
 from sybline.jobs.options import JobOptions, holds_key, without_key
 from sybline.jobs.queue_limits import WorkerLimits, read_queue_limits
+from sybline.jobs.results import read_ttl_ms
 from sybline.jobs.support import UnsupportedBrokerError, apply_job_defaults, check_amqp_server, read_history_ms
+
+if TYPE_CHECKING:
+    from sybline.client.amqp_workers.tunnel import Tunnel
+    from sybline.client.job_views.cancelling import CancelledJobs
 
 _ADMIN_MIDDLEWARE: Final = ("django_dramatiq.middleware", "AdminMiddleware")
 _RESEND_PAUSE_S: Final = 1.0
@@ -54,6 +72,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     Args:
         confirm_delivery: Whether a send waits until its message is stored.
         send_exceptions: Whether dead letters and retries carry their errors and tracebacks.
+        results: How long the cluster keeps the result of each job, such as `"1d"`. This adds the middleware `Results`
+            and `GroupCallbacks`.
         history: How long its queues keep a record of each finished run, such as `"7d"`. 0 turns that off again.
         send_timeout: Seconds after which a send raises `ConnectionClosed`, also during an alarm. It does not apply to
             retries, callbacks and the other messages that follow a job. Default: no limit.
@@ -65,11 +85,12 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
             queues, and removes those that are no longer given.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - they are the public options
         self,
         *,
         confirm_delivery: bool = True,
         send_exceptions: bool = True,
+        results: str | timedelta | float | None = None,
         history: str | timedelta | int | None = None,
         queues: Mapping[str, Mapping[str, object]] | None = None,
         send_timeout: float | timedelta | None = None,
@@ -91,6 +112,47 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self.send_exceptions, self.spread_unknown = send_exceptions, spread_unknown
         self._job_options: dict[str, JobOptions] = {}
         self.add_middleware(JobMiddleware())
+        if results is not None:
+            self._add_results(read_ttl_ms(results))
+
+    def _add_results(self, ttl_ms: int) -> None:
+        from sybline.client.amqp_workers.results import ResultStore  # Other applications need not load protobuf.
+        from sybline.dramatiq.groups import SyblineGroupCallbacks
+        from sybline.dramatiq.results import SyblineBackend
+
+        store = ResultStore(self._tunnel, ttl_ms)
+        if not any(isinstance(each, GroupCallbacks) for each in self.middleware):
+            self.add_middleware(groups := SyblineGroupCallbacks(store))
+            self._own_groups = groups
+        # The hooks of the last come first, so a result is stored before anything follows its job.
+        self.add_middleware(Results(backend=SyblineBackend(store), store_results=True, result_ttl=ttl_ms))
+
+    def add_middleware(self, middleware: Any, **place: Any) -> None:
+        if isinstance(middleware, GroupCallbacks) and (own := vars(self).pop("_own_groups", None)) is not None:
+            self.middleware.remove(own)  # A group has its barrier only in the first one.
+        super().add_middleware(middleware, **place)
+
+    @cached_property
+    def _tunnel(self) -> Tunnel:
+        from sybline.client.amqp_workers.tunnel import Tunnel
+        from sybline.dramatiq.tunnels import PikaLink
+
+        return Tunnel(lambda timeout_s: PikaLink(self._list_members(), timeout_s))
+
+    def _close_tunnel(self) -> None:
+        if "_tunnel" in vars(self):
+            self._tunnel.close()
+
+    def cancel_jobs(self, *message_ids: str, terminate: bool = False) -> CancelledJobs:
+        """Cancel jobs, and return once that is stored. With `terminate`, a running actor gets `JobCancelled`.
+
+        Raises:
+            ConnectionError: no member has confirmed it within three minutes.
+            ValueError: the cluster has rejected it, as for a missing permission.
+        """
+        from sybline.client.amqp_workers.cancelling import cancel_jobs
+
+        return cancel_jobs(self._tunnel, message_ids, terminate=terminate)
 
     @property
     def consumer_class(self) -> Any:
@@ -99,8 +161,10 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     @property
     def _resumer(self) -> Resumer:
         if (process := os.getpid()) not in self._resumers:
-            resumer = Resumer(
-                self._resume_options, lambda: PikaResumingConnection(self._list_members()), has_queues=False
+            resumer: Resumer = Resumer(
+                self._resume_options,
+                lambda: PikaResumingConnection(self._list_members(), resumer.leases),
+                has_queues=False,
             )
             self._resumers.setdefault(process, resumer)  # The thread of another queue may have been first.
         return self._resumers[process]
@@ -124,6 +188,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
     @parameters.setter
     def parameters(self, value: Any) -> None:
         self._parameters = value
+        self._close_tunnel()  # The fixtures point a broker at another cluster.
 
     def _list_members(self) -> list[Any]:
         return list(self._parameters) if isinstance(self._parameters, list | tuple) else [self._parameters]
@@ -193,8 +258,11 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         ttl_ms = remaining_age_ms(self, message, delay) if holds_key(headers) and not is_debounced else None
         if ttl_ms == 0:  # It will be too old to run once it is due.
             headers, ttl_ms = without_key(headers), None
-        if UNIQUE_KEY_HEADER in headers and self.confirm_delivery:
+        if once := resend_headers(message):
+            headers, ttl_ms = {name: headers[name] for name in headers if name not in UNIQUE_RULE_HEADERS} | once, None
+        elif UNIQUE_KEY_HEADER in headers and self.confirm_delivery:
             headers[extensions.RETURN_DUPLICATE_HEADER] = True
+        headers |= take_lineage(message)
         if GROUP_HEADER in headers:
             message = message.copy(options={"tenant": headers[GROUP_HEADER]})  # Actors do not see headers.
         if not self.send_exceptions and "traceback" in message.options:
@@ -245,6 +313,8 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
                 if signal == "process_message":
                     args[0].sybline_ending = Ending.UNSTARTED
                 raise
+        if signal == "process_message":
+            cancelling.start_run(args[0])
 
     def _prepare_worker(self, worker: Any) -> None:
         # dramatiq's default is two for each thread. The waiting one would start despite a pause, or beyond a rate.
@@ -265,6 +335,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         if signal == "worker_shutdown" and (resumer := self._resumers.pop(os.getpid(), None)) is not None:
             resumer.close()
         if signal in ("process_message", "skip_message"):
+            cancelling.end_run(args[0])
             job_end.set(end := JobEnd(self, args[0], has_raised=kwargs.get("exception") is not None))
             if kwargs.get("exception") is None:
                 self._free_key_before_result(args[0])
@@ -286,7 +357,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         headers = delivered_headers(message)
         if headers.get(UNIQUE_UNTIL_HEADER) != "ack" or (key := headers.get(UNIQUE_KEY_HEADER)) is None:
             return
-        if not self._stores_result(message):
+        if not self._stores_result(message) or cancelling.is_cancelled(message):  # Another job may have the key now.
             return
         for is_last in (False, True):  # The broker may have closed this thread's idle connection.
             try:
@@ -330,6 +401,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
     def close(self) -> None:
         """Wait no longer for a silent member than a send does, unless an unconfirmed message may be on its way."""
+        self._close_tunnel()
         with Send() if self.confirm_delivery else nullcontext():
             super().close()
 

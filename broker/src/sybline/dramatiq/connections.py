@@ -14,7 +14,7 @@ from dramatiq.brokers.rabbitmq import _RabbitmqConsumer
 from dramatiq.errors import ConnectionClosed
 from pika import SSLOptions
 from pika.adapters.utils.connection_workflow import AMQPConnectorStackTimeout
-from pika.exceptions import AMQPConnectionError, StreamLostError
+from pika.exceptions import AMQPConnectionError, ConnectionClosedByClient, StreamLostError
 from pika.frame import Heartbeat
 
 from sybline.client.amqp_workers import failover as job_failover
@@ -27,6 +27,7 @@ from sybline.tls.outgoing import outgoing_context
 _CA_OPTION: Final = re.compile(r"""["']ca_?(certs|file|path|data)["']""")  # Among the `ssl_options` of a URL.
 _LAST_CONNECT_S: Final = 9.0  # A member ends a login after ten seconds, and dramatiq would retry that six times.
 _TURNS_TO_CLOSE: Final = 10
+_SUCCESS: Final = 200
 _ERRORS: Final = (AMQPConnectionError, ConnectionClosed, OSError)
 
 
@@ -96,10 +97,10 @@ class ConnectionWatch:
         """How long the member has been silent."""
         return self._watch.silent_s
 
-    def terminate(self, why: str) -> None:
-        """Have the connection fail at its next wait."""
+    def terminate(self, why: str, *, is_quiet: bool = False) -> None:
+        """Have the connection fail at its next wait. pika logs that as an error, unless it `is_quiet`."""
         descriptor = self._inner._transport._sock.fileno()
-        self._inner._terminate_stream(StreamLostError(why))
+        self._inner._terminate_stream(ConnectionClosedByClient(_SUCCESS, why) if is_quiet else StreamLostError(why))
         if self.keeps_socket:  # pika has left its loop by now, and would shut the socket down next.
             release_descriptor(descriptor)
 
@@ -145,10 +146,10 @@ class WatchedConsumer(_RabbitmqConsumer):  # type: ignore[misc]  # dramatiq is n
         super().__setattr__(name, value)
 
 
-def abandon(connection: Any) -> None:
+def abandon(connection: Any, *, is_quiet: bool = False) -> None:
     """Free a blocking connection without a close, which would wait, and have the member requeue its messages."""
     if connection.is_open:
-        watch_of(connection).terminate("this process has given it up")
+        watch_of(connection).terminate("this process has given it up", is_quiet=is_quiet)
         with suppress(AMQPConnectionError):
             for _ in range(_TURNS_TO_CLOSE):  # It raises once it is closed, unless an interrupt has left it broken.
                 connection.process_data_events(0)

@@ -11,15 +11,21 @@ from sybline import limits
 from sybline.amqp_codec.properties import (
     DELAY_HEADER,
     GROUP_HEADER,
+    UNIQUE_FOR_HEADER,
     UNIQUE_KEY_HEADER,
     UNIQUE_REPLACE_HEADER,
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
+from sybline.dramatiq import unsent_links
+from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, JobOptions, is_next_run, read_tenant, to_delay_ms
 
+GROUP_OPTION: Final = "group_completion_uuid"
+PART_OPTION: Final = "group_part"  # Its number and the size of its group, if the cluster counts that.
+_RESEND_MS: Final = 86_400_000  # For so long, the broker drops a second send of a group's callback.
 # A message with one of these options continues a job, or other messages wait for it.
-_PART_OF_JOB: Final = ("retries", "pipe_target", "group_completion_uuid", "on_success")
+_PART_OF_JOB: Final = ("retries", "pipe_target", GROUP_OPTION, "on_success")
 running_message: ContextVar[Any] = ContextVar("running_message", default=None)  # The one that this thread processes.
 is_worker_consumer: ContextVar[bool] = ContextVar("is_worker_consumer", default=False)
 
@@ -48,6 +54,26 @@ def build_headers(message: Any, own: JobOptions | None, delay_ms: int | None) ->
     elif delay_ms is None and own is not None and UNIQUE_REPLACE_HEADER in headers:
         headers[DELAY_HEADER] = to_delay_ms(message.actor_name, own.debounce_s)
     return headers
+
+
+def take_lineage(message: Any) -> dict[str, Any]:
+    """Return the header that tells a message which continues a job from a new job with the same id."""
+    origin = message.options.pop(LINEAGE_HEADER, None) if is_worker_consumer.get() else None  # It was delayed.
+    if (running := running_message.get()) is not None and (
+        _continues_running_job(message) or unsent_links.ACTOR_NAME in (message.actor_name, running.actor_name)
+    ):
+        origin = delivered_headers(running).get(LINEAGE_HEADER)
+    return {LINEAGE_HEADER: origin} if origin else {}
+
+
+def resend_headers(message: Any) -> dict[str, Any]:
+    """Return the unique key with which the callback of the running job's group is stored once."""
+    options = getattr(running_message.get(), "options", {})
+    callbacks = options.get("group_completion_callbacks", ()) if PART_OPTION in options else ()
+    if not any(each["message_id"] == message.message_id for each in callbacks):
+        return {}
+    key = f"resend/{options[GROUP_OPTION]}/{message.message_id}"
+    return {UNIQUE_KEY_HEADER: key, UNIQUE_UNTIL_HEADER: "none", UNIQUE_FOR_HEADER: _RESEND_MS}
 
 
 def remaining_age_ms(broker: Any, message: Any, delay_ms: int | None = None) -> int | None:

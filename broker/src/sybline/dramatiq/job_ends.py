@@ -12,16 +12,22 @@ from dramatiq.middleware import Callbacks, GroupCallbacks, Pipelines, Retries, S
 from dramatiq.results import Results
 
 from sybline.client.amqp_workers.outages import outlast_outage
+from sybline.dramatiq.cancelling import JobCancelled, is_cancelled
 from sybline.dramatiq.headers import running_message
 from sybline.dramatiq.unsent_links import wrap_link
 
 _WITH_BACKEND: Final = (Results, GroupCallbacks)
 _SENDING: Final = (Callbacks, GroupCallbacks, Pipelines, Retries)
+_AFTER_CANCEL: Final = (Results, *_SENDING)  # Nothing follows the job, and its orphan gets its result.
 log = logging.getLogger(__name__)
 
 
 class FollowUpError(Exception):
     """The error of a dead letter whose actor has succeeded, but whose callback or successor was not sent."""
+
+
+class ResultRejectedError(ValueError):
+    """The cluster does not take a result, as when it is too large. That fails its job without a retry."""
 
 
 class JobEnd:
@@ -33,6 +39,7 @@ class JobEnd:
         self._broker = broker
         self._has_outcome = not has_raised  # Its result is stored, or that of its retry will be.
         self._keeps_result = False
+        self._skipped: tuple[type, ...] = _AFTER_CANCEL if is_cancelled(message) else ()  # Their hooks do not run.
         self._send_error: BaseException | None = None
         # Their hooks come last, so they would interrupt the waits of the others, and fail a job that has succeeded.
         for kind in (TimeLimit, ShutdownNotifications):
@@ -43,7 +50,8 @@ class JobEnd:
     def run_hooks(self, signal: str, **kwargs: Any) -> None:
         """Do what `emit_after` does, but wait for a failing backend."""
         for each in reversed(self._broker.middleware):
-            if signal == "nack" and self._keeps_result and isinstance(each, Results):
+            keeps_result = signal == "nack" and self._keeps_result and isinstance(each, Results)
+            if keeps_result or isinstance(each, self._skipped):
                 continue
             hook = partial(self._call, getattr(each, f"after_{signal}"), kwargs)
             try:
@@ -51,6 +59,13 @@ class JobEnd:
                     outlast_outage(hook, self.message.message_id)
                 else:
                     hook()
+            except JobCancelled:  # The cluster has known it before this worker.
+                self._skipped = _AFTER_CANCEL
+            except ResultRejectedError as error:
+                log.error("The job %s fails: %s", self.message.message_id, error)  # noqa: TRY400 - it has no cause
+                self.message.fail()
+                self.message.stuff_exception(error)
+                self._skipped, kwargs = (Retries,), {"exception": error} if kwargs else {}
             except Exception as error:  # A hook may raise anything.
                 log.critical("Unexpected failure in after_%s of %r.", signal, each, exc_info=True)
                 if isinstance(each, _SENDING):

@@ -1,10 +1,9 @@
-"""Has a worker store the failure of the messages whose own worker died at their last attempt (ADR-0070)."""
+"""Has a worker store the failure of the jobs that were cancelled, or whose last worker has died (ADR-0070)."""
 
 import logging
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 from dramatiq import Message, MessageProxy
@@ -14,13 +13,15 @@ from pika.exceptions import AMQPError
 from sybline.amqp_codec.extensions import ORPHANS_QUEUE, orphan_arguments
 from sybline.client.amqp_workers.leases import WorkerLeases
 from sybline.client.amqp_workers.orphan_claims import Call, HeldOrphans
+from sybline.dramatiq.cancelling import JobCancelled
 from sybline.jobs import orphans
+from sybline.jobs.cancelling import describe_canceller, read_canceller
 
 log = logging.getLogger(__name__)
 
 
 class WorkerLostError(Exception):
-    """The stored exception of such a message."""
+    """The stored exception of a job whose worker has died."""
 
 
 class OrphanPoller:
@@ -30,11 +31,12 @@ class OrphanPoller:
         self._channel, self._connection, self._broker = consumer.channel, consumer.connection, consumer.broker
         self._stores = [each for each in self._broker.middleware if isinstance(each, Results)]
         self._held = HeldOrphans(leases, _start_thread, self._call_in_loop)
+        self._storing = threading.Lock()  # A claim has many cancelled jobs, and each would open a connection.
 
     def start(self) -> None:
-        if self._stores:
-            self._channel.add_on_return_callback(self._on_return)
-            self._connection.call_later(orphans.POLL_S, self._poll)
+        """Poll also without a result backend, because the body of an orphan stays on disk until its claim ends."""
+        self._channel.add_on_return_callback(self._on_return)
+        self._connection.call_later(orphans.POLL_S, self._poll)
 
     def _declare(self, arguments: dict[str, object] | None = None) -> None:
         if self._channel.is_open:  # The inner channel waits for no response.
@@ -52,20 +54,29 @@ class OrphanPoller:
         def end_claim(*, is_stored: bool) -> None:
             self._declare(orphan_arguments(method.routing_key, method.reply_text, is_stored=is_stored))
 
+        def store(keep_claim: Callable[[], bool]) -> bool:
+            with self._storing:
+                return not self._stores or _store_failure(self._broker, self._stores, headers, body, keep_claim)
+
         if method.exchange == ORPHANS_QUEUE:
-            self._held.take(properties.headers, partial(_store_failure, self._broker, self._stores, body), end_claim)
+            self._held.take(headers := properties.headers or {}, store, end_claim)
 
 
 def _start_thread(call: Call) -> None:
     threading.Thread(target=call, name="sybline orphan", daemon=True).start()
 
 
-def _store_failure(broker: Any, stores: list[Any], body: bytes, keep_claim: Callable[[], bool]) -> bool:
+def _store_failure(
+    broker: Any, stores: list[Any], headers: dict[str, Any], body: bytes, keep_claim: Callable[[], bool]
+) -> bool:
     try:
         message = MessageProxy(Message.decode(body))
         broker.get_actor(message.actor_name)  # Another worker may know whether it stores results.
         message.fail()
-        message.stuff_exception(WorkerLostError(orphans.ERROR_TEXT))
+        message.sybline_headers, by = headers, read_canceller(headers.get(orphans.CAUSE_HEADER, ""))
+        message.stuff_exception(
+            WorkerLostError(orphans.ERROR_TEXT) if by is None else JobCancelled(describe_canceller(by))
+        )
         for each in stores:
             try:
                 each.backend.get_result(message)  # The worker may have died between its result and its ack.
@@ -74,6 +85,6 @@ def _store_failure(broker: Any, stores: list[Any], body: bytes, keep_claim: Call
                     return False
                 each.after_nack(broker, message)
     except Exception:  # Each backend has errors of its own. The orphan is offered again.
-        log.exception("The failure of a message whose worker has died could not be stored")
+        log.exception("The result of a job that was cancelled, or whose worker has died, could not be stored")
         return False
     return True

@@ -16,9 +16,12 @@ from sybline.amqp_codec import extensions
 from sybline.client.amqp_workers.failover import Send
 from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict
 from sybline.client.amqp_workers.resuming import Resumer
+from sybline.dramatiq.cancelling import is_cancelled, watch_cancels
 from sybline.dramatiq.connections import abandon, watch_of
 from sybline.dramatiq.consumer import ActorConsumer
+from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.jobs.frameworks import DRAMATIQ, field_of
+from sybline.jobs.origins import origin_of
 
 _PAUSE_POLL_S: Final = 0.25
 _TAGS_MAX: Final = 1_000  # They must fit into a frame.
@@ -35,6 +38,7 @@ class ResumableConsumer(ActorConsumer):
         self._earlier = self._list_leases()  # Those of lost connections, which take a part of the prefetch.
         watch_of(inner.connection).set_worker_limit(resumer.silence_s)
         with self._watching():
+            watch_cancels(self.channel, self._leases, partial(self.connection.call_later, 0, self._drop_cancelled))
             self.channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=resumer.arguments)
         if isinstance(thread := threading.current_thread(), ConsumerThread):
             self._release_paused(thread.work_queue)
@@ -97,13 +101,24 @@ class ResumableConsumer(ActorConsumer):
             raise
         if message is None:
             return None
-        if (receipt := (self._delivery[1].headers or {}).pop(extensions.RECEIPT_HEADER, None)) is None:
+        if extensions.RECEIPT_HEADER not in (headers := self._delivery[1].headers or {}):
             return message
+        headers[LINEAGE_HEADER], receipt = str(origin_of(headers)), headers.pop(extensions.RECEIPT_HEADER)
+        if message.options.get(field_of(DRAMATIQ.eta)) is not None:  # dramatiq sends a copy, which has only these.
+            message.options[LINEAGE_HEADER] = headers[LINEAGE_HEADER]
         if (lease := self._leases.receive(self._leased, receipt, partial(self._send_or_lose, message))) is None:
             return None
-        message.sybline_lease, lease.job = lease, _Job(self.queue_name, self._leased)
+        message.sybline_lease, lease.job = lease, _Job(self.queue_name, self._leased, message)
         message.sybline_settle = partial(self._leases.settle, lease)
+        if self._leases.cancellation_of(lease) is not None:
+            self._leases.settle(lease, "ack")
+            return None
         return message
+
+    def _drop_cancelled(self) -> None:
+        """Forget the delayed messages that were cancelled. Their ETA may be later than the cluster remembers that."""
+        if isinstance(thread := threading.current_thread(), ConsumerThread):
+            self._release_waiting(thread.delay_queue, is_cancelled, "ack")
 
     def _send_or_lose(self, message: Any, verdict: Verdict, error: str) -> None:
         try:
@@ -151,13 +166,15 @@ class ResumableConsumer(ActorConsumer):
         lease = getattr(message, "sybline_lease", None)
         return bool(lease and (job := lease.job) and job.queue == self.queue_name)
 
-    def _release_waiting(self, work_queue: Any, is_chosen: Callable[[Any], bool]) -> list[Any]:
+    def _release_waiting(
+        self, work_queue: Any, is_chosen: Callable[[Any], bool], verdict: Verdict = "release"
+    ) -> list[Any]:
         """Leave some of the jobs that wait for a thread to other workers, and return their messages."""
         released = []
         with _sorting_work:
             for item in list(iter_queue(work_queue)):
                 if is_chosen(item.message):
-                    self._leases.settle(item.message.sybline_lease, "release")
+                    self._leases.settle(item.message.sybline_lease, verdict)
                     released.append(item.message)
                 else:
                     work_queue.put(item)
@@ -173,6 +190,7 @@ class ResumableConsumer(ActorConsumer):
 class _Job:
     """What the worker does with a leased message."""
 
-    def __init__(self, queue: str, channel: LeaseChannel) -> None:
+    def __init__(self, queue: str, channel: LeaseChannel, message: Any) -> None:
         self.queue, self.channel = queue, channel  # It has arrived on that.
+        self.message = message
         self.is_queued = False  # It waits for a worker thread, or runs on one.
