@@ -51,7 +51,7 @@ from sybline.documents.json_reader import parse_json
 from sybline.rest.calls import SERVICES, STATUSES, read_body
 from sybline.rest.json_messages import read_message
 from sybline.rest.operations import Operation, build_routes
-from sybline.service.call import IDEMPOTENCY_KEY
+from sybline.service.call import IDEMPOTENCY_KEY, REPEATED_KEY
 from sybline.service.errors import CallError, TrustedText
 from sybline.service.validation import check_idempotency_key, invalid
 from sybline.util.protobuf_compat import message_to_json
@@ -335,7 +335,7 @@ class Console:
         name = method.name if service.name in ("MQEndpoints", "Admin") else f"{service.name}.{method.name}"
 
         async def forward(call: Calling) -> dict[str, Any]:
-            if name in UNREPEATABLE and "syb-resent" in request.headers:
+            if name in UNREPEATABLE and REPEATED_KEY in request.headers:
                 raise CallError("DEADLINE_EXCEEDED", TrustedText("the first response is lost"), "NOT_REPEATED")
             return message_to_json(await call(name, call_request))
 

@@ -88,7 +88,7 @@ async function sendOnce(attempt, wantsAgain) {
       return await attempt(headers);
     } catch (error) {
       if (error.status >= 400 && (error.status < 499 || error.status === 501)) throw error;
-      headers["Syb-Resent"] = "1";
+      headers["Syb-Repeated"] = "true";
       if (error.reason === "NOT_REPEATED" || !(await wantsAgain(error)) || Date.now() > endsMs)
         throw Object.assign(new Error(`${UNKNOWN} Close this dialog, and check.`), { cause: error });
     }

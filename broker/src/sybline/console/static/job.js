@@ -157,7 +157,7 @@ export function jobPage(main) {
       found.map((each) => drawStored(each, history.runs)),
       !isSettled && h("p.soft", "The job is not in its queue. Looking for its last run …"),
       isSettled && !found.length && (last ? drawFinished(last) : known && h("p.soft", GONE)),
-      result && drawResult(result),
+      result && !(result.status === "cancelled" && last?.outcome === "cancelled") && drawResult(result),
       history.enabled && drawAttempts(history),
       notes.map((text) => h("p.soft", text)),
       h("p.command", h("span", "Equivalent command"), h("code", command("queues job", name, id))),
