@@ -175,9 +175,9 @@ mutations:  ## switch off each safety rule and see that the simulator finds it
 chaos:  ## real processes under SIGKILL, SIGSTOP and partitions, with the checker; FLEET=1: under the load of a fleet; FEATURES=1: with all delivery features; AMQP=1: over AMQP; STREAMS=1: streams; CONSERVATION=1: only with random options; DAMAGES=n: only the guarantees, with n damaged files; OPERATIONS=1: only alarms, and rollbacks beside backups
 	$(BIN)/python -m tests.faults.chaos $(if $(FLEET),--fleet) $(if $(FEATURES),--features) $(if $(AMQP),--amqp) $(if $(STREAMS),--streams) $(if $(CONSERVATION),--conservation) $(if $(DAMAGES),--damages $(DAMAGES)) $(if $(OPERATIONS),--operations) $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))
 
-chaos-jobs:  ## a Django application with Celery or dramatiq on failing members (needs PostgreSQL and redis-server); SEED=first, N=seeds, RELEASE=commit, FAULTS="hang crash", SLACK=seconds, APP=django or taskiq
+chaos-jobs:  ## a Django application with Celery or dramatiq on failing members (needs PostgreSQL and redis-server); SEED=first, N=seeds, RELEASE=commit, FAULTS="hang crash", SLACK=seconds, APP=django or taskiq, BACKEND=sybline
 	$(BIN)/python -m tests.faults.job_faults $(if $(SEED),--seed $(SEED)) $(if $(N),--seeds $(N)) $(if $(RELEASE),--release $(RELEASE)) \
-	  $(if $(FAULTS),--faults $(FAULTS)) $(if $(SLACK),--slack $(SLACK)) $(if $(APP),--framework $(APP))
+	  $(if $(FAULTS),--faults $(FAULTS)) $(if $(SLACK),--slack $(SLACK)) $(if $(APP),--framework $(APP)) $(if $(BACKEND),--backend $(BACKEND))
 
 chaos-members:  ## members come and go by the operator's commands while others are killed, with the checker
 	$(BIN)/python -m tests.faults.chaos.membership $(if $(SEED),--seed $(SEED)) $(if $(ROUNDS),--rounds $(ROUNDS))

@@ -138,6 +138,7 @@ class RandomLoad:
             (8, partial(broker._call, "Queues.RedriveMessages", redrive, None)),
             (2, partial(broker.purge, rng.choice(ALL_QUEUES))),
             (4, partial(broker.cancel, rng.choice(QUEUES), unique_key=rng.choice(UNIQUE_KEYS))),
+            (4, partial(broker.store_result, queue, rng.choice(UNIQUE_KEYS), self._draw_body())),
             (2, partial(broker.run_now, rng.choice(QUEUES), states=["scheduled", "delayed"])),
             (8, partial(self._bind, scenario.draw_binding())),
             (4, partial(self._unbind, rng.choice(self._bindings))),

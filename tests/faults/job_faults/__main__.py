@@ -11,7 +11,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from tests.faults.job_faults.plan import LONG, ON_REQUEST, SHORT, Plan, plan_of
+from tests.faults.job_faults.plan import LONG, ON_REQUEST, SHORT, Plan, plan_of, with_results_in_cluster
 from tests.faults.job_faults.run import Outcome, run_plan
 from tests.support.cluster import started_by_forks
 
@@ -40,6 +40,7 @@ def main() -> int:
     parser.add_argument("--release", default="", help="the commit of the members")
     parser.add_argument("--faults", nargs="+", choices=LONG + SHORT, help="in place of those of the seed")
     parser.add_argument("--framework", default="", choices=ON_REQUEST, help="in place of that of the seed")
+    parser.add_argument("--backend", choices=["sybline"], help="in place of that of the seed")
     parser.add_argument("--slack", type=float, default=3, help="seconds that are added to each stated time")
     options = parser.parse_args()
     if options.seeds < 1:
@@ -49,6 +50,7 @@ def main() -> int:
     with started_by_forks():
         for seed in range(options.seed, options.seed + options.seeds):
             plan = plan_of(seed, options.framework)
+            plan = with_results_in_cluster(plan) if options.backend else plan
             chosen = replace(plan, faults=tuple(options.faults or plan.faults))
             outcomes[plan.seed] = _run(chosen, options.release, options.slack)
     print("The longest call for each fault:")

@@ -20,12 +20,13 @@ PREFETCHED_S = 4.0  # A job that was delivered during a fault may start this lon
 _LOG_TIME_S = 0.1  # The broker's clock may differ from ours by this much.
 _INPUTS = {"joined": 4, "chained": 1}  # The number of results that the last task of a view takes.
 _WITH_CALLBACKS = ("linked-", "failing-")  # Their callbacks add `/success` and `/error`.
+_CANCELLING = ("cancelled-", "retrying-", "abandoned-")  # The last is a chord, whose first part is cancelled.
 _SEND_ERRORS = ("OperationalError", "ConnectionClosed", "ConnectionFailed", "SendTaskError", "ConnectionError")
 
 
 @dataclass(frozen=True)
 class Note:
-    event: str  # call, return, raise, result, closed, sent, reread; start, end; tick
+    event: str  # call, return, raise, result, closed, sent, reread, cancel; start, end; tick
     name: str
     process: str
     at_s: float
@@ -103,13 +104,47 @@ def check(history: History, periods: Sequence[Period], dead_letters: set[str], s
     for period, calls in history.calls_by_period(periods).items():
         texts = [*_check_calls(period, calls, slack_s), *_check_workers(history, period, slack_s)]
         found += [f"{period.fault if period else 'no fault'}: {text}" for text in texts]
-    for name in dict.fromkeys(each.name for each in history.find("start")):
+    for cancel in history.find("cancel"):
+        found += [f"{cancel.name} {text}" for text in _check_cancel(history, cancel, periods, dead_letters, slack_s)]
+    for name in filter(_is_ordinary, dict.fromkeys(each.name for each in history.find("start"))):
         texts = [*_check_runs(history, name), *_check_repeats(history, name, periods, name in dead_letters)]
         found += [f"{name} {text}" for text in texts]
-    for name in history.confirmed():
+    for name in filter(_is_ordinary, history.confirmed()):
         found += [f"{name} {text}" for text in _check_outcome(history, name, name in dead_letters)]
         found += [f"{name} {text}" for text in _check_callbacks(history, name)]
     return found
+
+
+def _is_ordinary(name: str) -> bool:
+    """The view `resent` cancels a job, and then sends an ordinary one with the same id."""
+    return not (name.startswith(_CANCELLING) or name.endswith("/cancelled"))
+
+
+def _check_cancel(
+    history: History, cancel: Note, periods: Sequence[Period], dead_letters: set[str], slack_s: float
+) -> Iterator[str]:
+    """The note follows the confirm, and its value says that the job was not due yet."""
+    name, was_early = cancel.name, cancel.value
+    starts = [each.at_s for each in history.find("start", name) if was_early or each.at_s > cancel.at_s]
+    # One delivery may be ahead of its notice, which a fault can hold up. After a lost lease, a job may have two.
+    met = [each for each in periods if each.began_s - IN_FLIGHT_S < cancel.at_s < each.ended_s + WORKER_S]
+    most = 0 if was_early else 2 if any(each.fault in ENDING_LEASES for each in met) else 1
+    if len(starts) > most or (not met and max(starts, default=0) > cancel.at_s + slack_s):
+        yield f"started at {max(starts):.1f}, but was cancelled at {cancel.at_s:.1f}"
+    has_ended = any(each.at_s < cancel.at_s for each in history.find("end", name))
+    yield from _check_states(history, name, ("REVOKED", "SUCCESS") if has_ended else ("REVOKED",))
+    if name in dead_letters:
+        yield "was cancelled, but is a dead letter"
+    if was_early and name.startswith("abandoned-"):
+        if history.find("start", body := name.rpartition("/")[0]):
+            yield "was cancelled, but the body of its chord has started"
+        yield from (f"has a body that {text}" for text in _check_states(history, body, ("FAILURE",)))
+
+
+def _check_states(history: History, name: str, allowed: Sequence[str]) -> Iterator[str]:
+    states = list(dict.fromkeys(each.value[0] for each in history.find("result", name)))
+    if name in history.confirmed() and not (len(states) == 1 and states[0] in allowed):
+        yield f"has the results {states} instead of {' or '.join(allowed)}"
 
 
 def _check_calls(period: Period | None, calls: list[Call], slack_s: float) -> Iterator[str]:

@@ -31,9 +31,16 @@ class Plan:
         return f"seed {self.seed}: {workers}, results in {self.backend}, {addresses}"
 
 
+def with_results_in_cluster(plan: Plan) -> Plan:
+    """Return a plan without another backend. The cluster then fails in its place, and the application also cancels."""
+    faults = tuple("lost-majority" if each == "backend-hang" else each for each in plan.faults)
+    return replace(plan, backend="sybline", faults=faults)
+
+
 def plan_of(seed: int, framework: str = "") -> Plan:
     if framework:
-        return replace(plan_of(seed), framework=framework, backend="sybline", layer="", pools=ON_REQUEST[framework])
+        plan = with_results_in_cluster(plan_of(seed))
+        return replace(plan, framework=framework, layer="", pools=ON_REQUEST[framework])
     rng = random.Random(seed)
     turn, index = divmod(seed, len(_APPLICATIONS))
     framework, backend = _APPLICATIONS[index]

@@ -70,7 +70,8 @@ async def run_plan(plan: Plan, directory: Path, *, release: str, slack_s: float)
             longest_s[label] = max(longest_s.get(label, 0), call.took_s)
     summary = (
         f"{len(history.find('call'))} calls, {len(history.find('raise'))} raised; {len(history.find('start'))} runs, "
-        f"{sum(each.is_redelivered for each in history.find('start'))} redelivered"
+        f"{sum(each.is_redelivered for each in history.find('start'))} redelivered; "
+        f"{len(history.find('cancel'))} cancels, {len(history.find('result'))} reads of results"
     )
     return Outcome(violations, longest_s, summary)
 

@@ -140,6 +140,32 @@ def test_link_of_a_chain_starts_once_for_each_run_of_the_link_before_it() -> Non
     assert "started 3 times" in repeats("lost-majority", *again, *starts, name=link)
 
 
+@pytest.mark.parametrize(
+    ("name", "was_early", "later", "expected"),
+    [
+        ("cancelled-web1-0", True, [], ""),
+        ("cancelled-web1-0", True, [("start", "", 49)], "but was cancelled"),
+        ("cancelled-web1-0", True, [("result", "", 60, ("PENDING", None))], "instead of REVOKED"),
+        ("retrying-web1-0", False, [("start", "", 49), ("start", "", 50.1)], ""),
+        ("retrying-web1-0", False, [("start", "", 50.1), ("start", "", 50.5)], "but was cancelled"),
+        ("retrying-web1-0", False, [("start", "", 55)], "but was cancelled"),
+        ("retrying-web1-0", False, [("end", "", 49), ("result", "", 60, ("SUCCESS", 1))], "has the results"),
+        ("abandoned-web1-0/0", True, [("start", "/0", 55)], "the body of its chord has started"),
+        ("abandoned-web1-0/0", True, [("return", "/0", 51, ["abandoned-web1-0"])], "has a body that has the results"),
+        ("resent-web1-0/cancelled", True, [("return", "/cancelled", 51, ["resent-web1-0"])], "has neither run nor"),
+    ],
+)
+def test_cancelled_job_stays_so_and_a_later_one_with_its_id_runs(name, was_early, later, expected: str) -> None:
+    notes = [
+        Note("cancel", name, "web1", 50, was_early),
+        Note("return", name, "web1", 50, [name]),
+        Note("result", name, "web1", 51, ("REVOKED", None)),
+        *(Note(event, name.removesuffix(suffix), "worker1", *rest) for event, suffix, *rest in later),
+    ]
+    found = "\n".join(check(History(notes, 100), [], set(), slack_s=1))
+    assert expected in found if expected else not found
+
+
 def test_twenty_seeds_give_each_application_each_fault() -> None:
     met = {(plan.framework, plan.backend, fault) for plan in map(plan_of, range(1, 21)) for fault in plan.faults}
     assert len(met) == 4 * len(LONG + SHORT)

@@ -70,7 +70,8 @@ class Observer:
         first = machine.applied_index * limits.BATCH_MESSAGES_MAX
         for each, its_reply in parts:
             if isinstance(each, commands.Enqueue):
-                published = list(_read_publish(each, its_reply, first, step.now_ms, machine))
+                is_result = isinstance(each, commands.StoreResults)  # It takes positions, but enters no queue.
+                published = [] if is_result else list(_read_publish(each, its_reply, first, step.now_ms, machine))
                 self._keys.update((one.id, (one.key, _headers_of(each, one.id - first))) for one in published)
                 step.published += published
                 first += sum(run.count for run in each.runs)
@@ -228,6 +229,8 @@ def _read_consumer(step: Step, command: object, reply: Any) -> None:
 def _read_job_change(step: Step, command: object) -> None:
     if isinstance(command, commands.CancelByKey):
         step.cancelled |= {(command.queue, key) for key in UNIQUE_KEYS if digest_of_key(key.encode()) == command.digest}
+    elif isinstance(command, commands.CancelJobs):
+        step.cancelled_jobs |= {(each.queue, each.position) for each in command.jobs}
     elif isinstance(command, commands.RunNow):
         step.run_now |= {(command.queue, each) for each in _ids(command.positions)}
 

@@ -154,6 +154,8 @@ class Rules:
         step, queue = self._step, copy.queue
         if (queue, copy.id) in step.acked:
             yield Exit(queue, ACKED)
+        if (queue, copy.id) in step.cancelled_jobs:
+            yield Exit(queue, REMOVED, "cancelled")
         purge, redrive = step.purge, step.redrive
         if purge and _selects(purge, copy) and (copy.state != "leased" or purge.includes_leased):
             yield Exit(queue, REMOVED, "purged")

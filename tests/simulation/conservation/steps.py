@@ -104,6 +104,7 @@ class Step:
     deleted: set[str] = field(default_factory=set)
     exceptions: dict[str, Any] = field(default_factory=dict)  # By queue: groups with their changed limits.
     cancelled: set[tuple[str, str]] = field(default_factory=set)  # Queues with unique keys.
+    cancelled_jobs: set[Place] = field(default_factory=set)  # In any state.
     run_now: set[Place] = field(default_factory=set)
     purge: Purge | None = None
     redrive: Redrive | None = None

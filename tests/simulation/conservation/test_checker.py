@@ -14,6 +14,7 @@ from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.headers import join_headers
 from sybline.state_machine.replies import AnyReply, Rejected
+from sybline.state_machine.results.table import hash_key
 from tests.simulation.broker import CALLER, TOKEN
 from tests.simulation.conservation.observer import Observer
 from tests.simulation.conservation.steps import LOST, MISCOUNTED, STUCK, UNEXPECTED, Finding
@@ -167,6 +168,19 @@ def test_dropping_a_message_whose_unique_key_is_free_is_detected() -> None:
     script.do(first)
     with pytest.raises(Finding, match="its key was free"):
         script.do(other, instead=first)
+
+
+def test_results_enter_no_queue_and_cancelling_another_job_is_detected() -> None:
+    script = Script(versions.KNOWN)
+    script.create("jobs")
+    write = commands.ResultWrite("jobs", hash_key(0, "job"), 3, 1_000, 0, False, b"", 0)
+    script.do(commands.StoreResults(CALLER, ("",), (EnqueueRun(0, 1, 1),), memoryview(b"x"), results=(write,)))
+    script.publish("jobs", 3)
+    found = (commands.FoundJob("jobs", each.position, b"", False) for each in script.machine.peek("jobs", 0))
+    first, second, third = (commands.CancelJobs(CALLER, (each,), (), False) for each in found)
+    script.do(first)
+    with pytest.raises(Finding, match=LOST):
+        script.do(second, instead=third)
 
 
 def test_replacing_a_message_with_another_key_is_detected() -> None:

@@ -6,7 +6,25 @@ import time
 from celery import Celery, chain, chord, group, signals, states
 from celery.exceptions import Reject
 from django.db import connections
-from site_base import COUNTDOWN_S, DEADLINE_S, OUTAGE_LIMIT_S, PART_S, SCENE, URLS, note, parts_of, serve, stay_long
+from site_base import (
+    CANCELS,
+    COUNTDOWN_S,
+    DEADLINE_S,
+    IN_CLUSTER,
+    OUTAGE_LIMIT_S,
+    PART_S,
+    RETRY_S,
+    SCENE,
+    URLS,
+    WAIT_S,
+    await_result,
+    cancel,
+    note,
+    parts_of,
+    serve,
+    should_retry,
+    stay_long,
+)
 
 import sybline.celery
 
@@ -15,8 +33,8 @@ BACKENDS = {
     "django": "django-db",
     "sqlalchemy": f"db+postgresql+psycopg2://postgres@127.0.0.1:{SCENE['postgres']}/postgres",
 }
-app = Celery("site", broker=";".join(URLS), backend=BACKENDS[SCENE["backend"]])
-sybline.celery.setup(app)
+app = Celery("site", broker=";".join(URLS), backend=None if IN_CLUSTER else BACKENDS[SCENE["backend"]])
+sybline.celery.setup(app, results="1h" if IN_CLUSTER else None)
 app.conf.update(
     task_default_queue="default",
     beat_schedule={"tick": {"task": "celery_site.tick", "schedule": 2}},
@@ -78,6 +96,12 @@ def fail(name, requeue):
     raise Reject(name, requeue=True) if requeue else LookupError(name)
 
 
+@app.task(bind=True, max_retries=None)
+def repeat(self, name):
+    if should_retry(name):
+        raise self.retry(countdown=RETRY_S)
+
+
 @app.task(bind=True, ignore_result=True)
 def tick(self):
     run(f"tick-{self.request.id}")
@@ -93,7 +117,9 @@ def single(name):
 
 
 def countdown(name):
-    return {name: work.apply_async(kwargs={"name": name}, countdown=COUNTDOWN_S).id}
+    task_id = work.apply_async(kwargs={"name": name}, countdown=COUNTDOWN_S).id
+    await_result(name, lambda: app.AsyncResult(task_id).get(WAIT_S))
+    return {name: task_id}
 
 
 def batch(name):
@@ -142,6 +168,32 @@ def requeued(name):
     return {name: fail.delay(name, requeue=True).id}
 
 
+def send_and_cancel(name):
+    sent_s, result = time.monotonic(), work.apply_async(kwargs={"name": name}, countdown=COUNTDOWN_S)
+    return result.id, cancel(name, result.revoke, sent_s)
+
+
+def cancelled(name):
+    return {name: send_and_cancel(name)[0]}
+
+
+def resent(name):
+    task_id, is_early = send_and_cancel(f"{name}/cancelled")
+    return {name: work.apply_async(kwargs={"name": name}, task_id=task_id).id} if is_early else {}
+
+
+def retrying(name):
+    result = repeat.delay(name)
+    time.sleep(2 * RETRY_S)
+    cancel(name, result.revoke)
+    return {name: result.id}
+
+
+def abandoned(name):
+    sent_s, results, first = time.monotonic(), joined(name, COUNTDOWN_S), f"{name}/0"
+    return results if cancel(first, app.AsyncResult(first).revoke, sent_s) else {}
+
+
 def read_result(task_id):
     meta = app.backend.get_task_meta(task_id)
     if meta["status"] in states.READY_STATES:
@@ -171,4 +223,5 @@ def drop_connections():
 def web():
     read_result("none")  # Loading the backend takes seconds while all processes start, and no deadline covers it.
     views = [single, countdown, batch, unique, chained, joined, joined, linked, failing, requeued]
+    views += [cancelled, resent, retrying, abandoned] if CANCELS else []
     serve(views, [linked, failing, expiring, overdue, joined], read_result)

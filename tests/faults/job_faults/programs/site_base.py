@@ -20,6 +20,9 @@ PROCESS = os.environ["PROCESS"]
 os.environ["PGAPPNAME"] = PROCESS
 URLS = os.environ["BROKER_URLS"].split(";")
 DEADLINE_S = float(os.environ.get("DEADLINE_S", "0")) or None
+IN_CLUSTER = SCENE["backend"] == "sybline"  # The results are there.
+CANCELS = IN_CLUSTER and not DEADLINE_S  # A cancel has a deadline of its own.
+RETRY_S, WAIT_S = 0.3, 600
 PARTS, PART_S, COUNTDOWN_S = 4, 0.3, 3
 OUTAGE_DELAYS_S = range(2, 10)  # Each second of the backend's outage, one task of each kind is due.
 OUTAGE_LIMIT_S = 5  # A time limit that passes while a task waits for the backend.
@@ -57,6 +60,34 @@ def stay_long(name):
 
 def parts_of(name):
     return [f"{name}/{number}" for number in range(PARTS)]
+
+
+def cancel(name, call, sent_s=None):
+    """Note a confirmed cancel. Return whether it came before the end of a countdown that began after `sent_s`."""
+    call()
+    note("cancel", name, value=(is_early := sent_s is not None and time.monotonic() < sent_s + COUNTDOWN_S - 0.2))
+    return is_early
+
+
+def should_retry(name):
+    """Note the start of a job that retries until it is cancelled. If its send has raised, nobody cancels it."""
+    note("start", name)
+    if is_last := Path("outage").exists():
+        note("end", name)
+    return not is_last
+
+
+def await_result(name, wait):
+    """Have a thread wait for a job's value, through any fault."""
+
+    def run():
+        try:
+            note("result", name, value=("SUCCESS", wait()))
+        except Exception as error:  # Any error is an observation.
+            note("result", name, value=("RAISED", repr(error)))
+
+    if IN_CLUSTER:
+        threading.Thread(target=run, daemon=True).start()
 
 
 def serve(views, outage_views, read_result):
