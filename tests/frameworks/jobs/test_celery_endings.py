@@ -5,28 +5,23 @@ from pathlib import Path
 
 import pytest
 
-import sybline
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE, Cluster
 from tests.support.job_apps import JobApp, serving_jobs
 from tests.support.waiting import HANG_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = ("celery", "-A", "celery_endings:app", "worker", "-c", "2", "--without-mingle", "--without-gossip")
-STREAM = "revoked.celery.pidbox"
 WITHOUT_WORKERS = """
 for each in (later("id"), later("stamp", {"campaign": ["spring", "fall"]}), later("kept", {"campaign": "winter"})):
     each.delay()
 later("plain").delay(), later("destination").delay()
 (later("first") | work.si("link").set(task_id="link")).delay()
-app.control.revoke([str(each) for each in range(2500)] + ["id", "link", "reused"])
+with app.connection_for_write() as own:
+    app.control.revoke([str(each) for each in range(2500)] + ["id", "link", "reused"], connection=own)
 app.control.revoke_by_stamped_headers({"campaign": "fall"})
-move_clock(-20)
-app.control.revoke(["old", "old-link"])
-plain.send_task(work.name, ["old"], task_id="old", queue="jobs")
-app.control.revoke(plain.send_task(work.name, ["old-countdown"], queue="jobs", countdown=1).id)
-move_clock(21)
+app.control.revoke(plain.send_task(work.name, ["plain-countdown"], queue="jobs", countdown=1).id)
 later("reused", {"campaign": "fall"}).delay()
-work.apply_async(["ready"], link=work.si("old-link").set(task_id="old-link"))
+work.delay("ready")
 """
 WITHOUT_SETUP = "plain.control.revoke('plain'); plain.control.revoke('destination', destination=['celery@other'])"
 
@@ -36,26 +31,23 @@ def run_command(address: str, line: str) -> None:
     subprocess.run([SYBLINE, *line.split()], input=ADMIN_PASSWORD.encode(), env=login, timeout=HANG_S, check=True)
 
 
-@pytest.mark.parametrize("pool", ["prefork", "gevent"])
-async def test_revoked_countdown_does_not_run_after_all_workers_were_replaced(tmp_path: Path, pool: str) -> None:
+async def test_revoked_countdown_does_not_run_after_all_workers_were_replaced(tmp_path: Path) -> None:
     async with serving_jobs(tmp_path, "celery_endings") as (admin, broker, address):
         run_command(address, "users create shop --celery=jobs --new-password-file=/dev/stdin")
         (tmp_path / "shop").mkdir()
         with JobApp(tmp_path / "shop", "celery_endings", admin.url.replace(f"//{ADMIN}:", "//shop:")) as app:
             await app.run(WITHOUT_WORKERS)
-            app.start_worker(*WORKER, "-P", pool)
+            app.start_worker(*WORKER)
             await app.wait(lambda: app.notes("ran"), "the first worker runs")
             await app.run(WITHOUT_SETUP)
-            async with broker.consume(STREAM, start="first") as records:
-                while b"destination" not in (await records.receive()).body:
-                    pass
+            await app.wait(lambda: app.run("print(app.AsyncResult('destination').ready() or '')"), "they are cancelled")
             await app.stop_worker()
             run_command(address, "queues run-now jobs --job=celery_endings.work --yes")
-            app.start_worker(*WORKER, "-P", pool)
+            app.start_worker(*WORKER)
             await app.wait_until_empty(broker)
-            assert sorted(app.notes("ran")) == [("first",), ("kept",), ("old",), ("old-link",), ("ready",), ("reused",)]
+            assert sorted(app.notes("ran")) == [("first",), ("kept",), ("ready",), ("reused",)]
+            await app.wait(lambda: app.run("print(app.AsyncResult('link').ready() or '')"), "the link has ended")
             assert (await app.run("print_states('id stamp plain destination link')")).split() == ["REVOKED"] * 5
-            assert STREAM not in app.log
 
 
 GIVEN_UP = """
@@ -85,8 +77,6 @@ async def test_task_that_is_given_up_has_a_result(tmp_path: Path) -> None:
             ("unknown", "NotRegistered"),
         ]
         assert (await broker.queue_info("jobs-dlq")).ready == 5
-        with pytest.raises(sybline.BrokerError, match=STREAM):  # Nothing was revoked.
-            await broker.queue_info(STREAM)
 
 
 async def test_chain_continues_after_an_outage(tmp_path: Path) -> None:

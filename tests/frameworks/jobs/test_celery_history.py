@@ -21,7 +21,7 @@ app.control.terminate("terminated", signal="SIGKILL")
 
 
 @pytest.mark.parametrize("sends_exceptions", [True, False])
-async def test_terminated_or_revoked_task_is_recorded_as_failed(tmp_path, sends_exceptions):
+async def test_terminated_or_revoked_task_is_recorded_as_cancelled(tmp_path, sends_exceptions):
     if not sends_exceptions:
         (tmp_path / "secret").touch()
     async with serving_jobs(tmp_path, "incident_app") as (app, broker, address):
@@ -29,19 +29,20 @@ async def test_terminated_or_revoked_task_is_recorded_as_failed(tmp_path, sends_
 
         async def has_all():
             found = await ask(address, "Queues.FindJobRuns", pb.FindJobRunsRequest(name="reports"))
-            runs.update({each.job_id: (each.outcome, each.error) for each in found.runs if each.worker == "one@host"})
+            runs.update({each.job_id: (each.outcome, each.error) for each in found.runs})
             return len(found.runs) == 5
 
         app.start_worker(*WORKER.split())
         await app.run(INCIDENT)
         await app.wait(has_all, "all runs are recorded")
         expected = {
-            "terminated": ("failed", "TaskRevokedError: terminated"),
-            "revoked": ("failed", "TaskRevokedError: revoked"),
+            "terminated": ("cancelled", "Cancelled by sybline"),
+            "revoked": ("cancelled", "Cancelled by sybline"),
             "look_up": ("failed", "LookupError: no such order"),
             "ignore": ("done", ""),
             "sync": ("retried", "ConnectionError: the CRM is down"),
         }
         hidden = {name: (outcome, "No details" * (outcome == "failed")) for name, (outcome, _) in expected.items()}
+        hidden |= {name: expected[name] for name in ("terminated", "revoked")}
         assert runs == (expected if sends_exceptions else hidden)
         assert (await broker.queue_info("reports-dlq")).ready == 0

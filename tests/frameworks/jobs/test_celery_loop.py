@@ -10,9 +10,8 @@ from tests.support.job_apps import serving_jobs
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "celery -A slow_calls_app:app worker -c 4 --without-mingle --without-gossip --without-heartbeat -P"
 CASES = [
-    ("prefork", {"revoked": "REVOKED", "lost": "FAILURE", "raising": "FAILURE"}),
-    ("prefork", {"revoked": "REVOKED", "overdue": "FAILURE"}),
-    ("gevent", {"revoked": "REVOKED"}),
+    ("prefork", {"lost": "FAILURE", "raising": "FAILURE"}),
+    ("prefork", {"overdue": "FAILURE"}),
 ]
 
 
@@ -20,7 +19,7 @@ CASES = [
 async def test_only_the_result_waits_for_a_key_to_be_freed(tmp_path: Path, pool, fates) -> None:
     states = f"print(*(app.AsyncResult(each).state for each in {fates}))"
     async with serving_jobs(tmp_path, "slow_calls_app") as (app, broker, _):
-        await app.run(f"[send(each) for each in {fates}]; app.control.revoke('revoked')")
+        await app.run(f"[send(each) for each in {fates}]")
         app.start_worker(*WORKER.split(), pool)
         calls = 1 + ("raising" in fates)  # The main process makes one at a time.
         await app.wait(lambda: len(app.notes("call")) == calls, "the keys are being freed")
@@ -30,7 +29,7 @@ async def test_only_the_result_waits_for_a_key_to_be_freed(tmp_path: Path, pool,
         (tmp_path / "open").touch()
         await app.wait_until_empty(broker)
         assert (await app.run(states)).split() == list(fates.values())
-        assert (await broker.queue_info("jobs-dlq")).ready == len(fates) - 1
+        assert (await broker.queue_info("jobs-dlq")).ready == len(fates)
         assert len(app.notes("call")) == len(fates)  # A second call could free the key of a later task.
 
         (tmp_path / "open").unlink()

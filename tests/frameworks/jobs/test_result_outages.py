@@ -39,7 +39,6 @@ for name in ("succeeding", "failing", "retried", "unserializable", "body", "expi
 DISCARDED = """
 for _ in range(3):
     work.apply_async(["expired"], queue="limited", expires=0)
-    work.apply_async(["revoked"], queue="limited").revoke()
     app.send_task("unknown", queue="limited")
 for name in ("first", "second"):
     work.apply_async([name], queue="limited")

@@ -10,6 +10,7 @@ TRANSPORT = "It uses Celery's transport sybline://, which is gone."
 BELOW_FLOOR = "Its members serve at a state version below 11."
 PRIVATE = "It uses a private name that is gone. Today's test has the same steps."
 TENANT_KEYS = "It expects the option unique_per_tenant to matter. A unique key now always includes the tenant."
+REVOKED = "It expects a revocation to cover later tasks, or to be in a stream. It now cancels in the broker."
 PREFETCH = "It waits until a dramatiq worker has two jobs for one thread. The second one would start despite a pause."
 
 # A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
@@ -61,7 +62,9 @@ TESTS: dict[str, str] = {
     "behaviour/features/test_unique_jobs.py::test_cluster_that_is_not_upgraded": BELOW_FLOOR,
     "frameworks/jobs/test_beats.py::test_no_occurrence_is_doubled_or_missing_while": TRANSPORT,
     "frameworks/jobs/test_beats.py::test_scheduler*release_0_8": OLDER,
+    "frameworks/jobs/test_celery_endings.py::test_revoked_countdown": REVOKED,
     "frameworks/jobs/test_celery_history.py::test_release_0_8": OLDER,
+    "frameworks/jobs/test_celery_history.py::test_terminated_or_revoked": "Such a task is now recorded as cancelled.",
     "frameworks/jobs/test_celery_pools.py::test_spawned_worker_keeps_what_it_cannot_finish": (
         "It expects a retry to become a dead letter in its full queue. Today's test shows that the retry runs."
     ),

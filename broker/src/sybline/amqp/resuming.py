@@ -101,6 +101,8 @@ class ChannelResumption:
                 raise client.error(rejected)
             return  # The queue or the permission has gone. The worker learns that it is too late for these messages.
         self._consumers.add(owner)
+        if owner.consumer.cannot_stop is not None:
+            client.context.directory.record_resumed(client.new_call(), owner.consumer)
         consumers.resumes += 1
         for each in owner.consumer.adopted:
             ids = range(each.position, each.position + each.count)

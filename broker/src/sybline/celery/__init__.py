@@ -1,6 +1,6 @@
 """Sybline for Celery, with the extra `sybline[celery]`.
 
-`application/` has `setup`, `beat/` its scheduler, and `revocations/` its stream of revoked tasks.
+`application/` has `setup`, `beat/` its scheduler, and `revocations/` what makes `revoke` last.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,7 +13,6 @@ from sybline.celery.application.installation import set_up
 from sybline.celery.application.senders.batches import open_batch
 from sybline.celery.application.senders.sending import has_setup
 from sybline.celery.batch_report import BatchReport, BatchTask
-from sybline.celery.revocations.records import read_reach_s
 from sybline.client.amqp_workers.resuming import read_resume_options
 from sybline.jobs.queue_limits import read_queue_limits, read_queue_order
 from sybline.jobs.results import read_ttl_ms
@@ -22,7 +21,7 @@ from sybline.jobs.support import UnsupportedBrokerError, read_history_ms
 __all__ = ["BatchReport", "BatchTask", "UnsupportedBrokerError", "batch", "setup"]
 
 
-def setup(  # noqa: PLR0913 - a public function lists its parameters
+def setup(
     app: Any,
     *,
     results: str | timedelta | float | None = None,
@@ -32,7 +31,6 @@ def setup(  # noqa: PLR0913 - a public function lists its parameters
     spread_unknown: bool | None = None,
     silence_timeout: float | str | timedelta | None = None,
     resume_grace: float | str | timedelta | None = None,
-    revocation_reach: float | str | timedelta | None = None,
 ) -> None:
     """Give a Celery application confirms, late acks, dead letters, delays in the broker, tenants and unique tasks.
 
@@ -50,8 +48,6 @@ def setup(  # noqa: PLR0913 - a public function lists its parameters
         silence_timeout: Seconds after which a worker leaves a silent member. Default: 5.
         resume_grace: Seconds for which a member keeps a worker's tasks after its connection was reset. The tasks of a
             killed worker return so much later. Default: 5.
-        revocation_reach: Seconds for which a revocation also covers the tasks that are sent after it. Default and
-            maximum: three hours.
 
     Raises:
         RuntimeError: the application's tasks have already read its settings.
@@ -65,7 +61,6 @@ def setup(  # noqa: PLR0913 - a public function lists its parameters
         "spread_unknown": spread_unknown,
         "silence_s": resuming.silence_s,
         "grace_s": None if resume_grace is None else resuming.grace_s,
-        "revocation_reach_s": read_reach_s(revocation_reach),
     }
     ttl_ms = None if results is None else read_ttl_ms(results)
     set_up(app)

@@ -105,16 +105,27 @@ def watch_orphans(channel: Any, on_orphan: Callable[..., object]) -> Callable[[]
     """
     poll = partial(channel.queue_declare, extensions.ORPHANS_QUEUE, passive=True, nowait=True)
 
-    def on_return(error: Any, exchange: str, queue: str, message: Any) -> None:
-        if exchange == extensions.ORPHANS_QUEUE:
-            message.delivery_info = {"exchange": "", "routing_key": queue}
-            done = partial(extensions.orphan_arguments, queue, error.reply_text)
-            on_orphan(channel.message_to_python(message), lambda **how: poll(arguments=done(**how)))
+    def on_return(error: Any, queue: str, message: Any) -> None:
+        message.delivery_info = {"exchange": "", "routing_key": queue}
+        done = partial(extensions.orphan_arguments, queue, error.reply_text)
+        on_orphan(channel.message_to_python(message), lambda **how: poll(arguments=done(**how)))
+
+    watch_returns(channel, extensions.ORPHANS_QUEUE, on_return)
+    return poll
+
+
+def watch_returns(channel: Any, name: str, handle: Callable[[Any, str, Any], object]) -> None:
+    """Pass on the error, the routing key and the message of each basic.return from a reserved name."""
+
+    def on_return(error: Any, exchange: str, key: str, message: Any) -> None:
+        if exchange in handlers:
+            handlers[exchange](error, key, message)
         elif len(channel.events["basic_return"]) == 1:  # py-amqp raises a return that has no handler.
             raise error
 
-    channel.events["basic_return"].add(on_return)
-    return poll
+    if not (handlers := vars(channel).setdefault("sybline_returns", {})):
+        channel.events["basic_return"].add(on_return)
+    handlers[name] = handle
 
 
 def is_last_attempt(message: Any) -> bool:

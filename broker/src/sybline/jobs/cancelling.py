@@ -11,6 +11,7 @@ CANNOT_STOP_KEY: Final = "syb-cannot-stop"
 CANNOT_STOP_CHARACTERS_MAX: Final = 200
 # The cause of a cancelled orphan begins with this. Celery's workers of 0.11.0 store REVOKED for it too.
 _CAUSE: Final = "TaskRevokedError: cancelled by "
+HELD_SUFFIX: Final = ", while a worker had it"  # It ends the cause if the message was leased.
 
 
 class CancelNotice(NamedTuple):
@@ -37,4 +38,4 @@ def format_cause(user: str) -> str:
 
 def read_canceller(cause: str) -> str | None:
     """Return who has cancelled an orphan, or None if it has another cause."""
-    return cause.removeprefix(_CAUSE) if cause.startswith(_CAUSE) else None
+    return cause.removeprefix(_CAUSE).removesuffix(HELD_SUFFIX) if cause.startswith(_CAUSE) else None

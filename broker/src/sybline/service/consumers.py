@@ -153,6 +153,16 @@ class ConsumerDirectory:
         if len(self._pollers) > _POLLERS_MAX:
             self._unreported.discard(self._pollers.popitem(last=False)[0])
 
+    def record_resumed(self, call: Call, consumer: Consumer) -> None:
+        """Track a consumer that has taken over running jobs, for `ask_why_not_stopped`."""
+        info = self._describe_consumer(
+            call, key := (consumer.key, consumer.holder.consumer), is_stream=False, prefetch=0
+        )
+        info.cannot_stop, self._pollers[key] = consumer.cannot_stop, _Poller(info, self._clock.monotonic_s())
+        self._unreported.add(key)
+        if len(self._pollers) > _POLLERS_MAX:
+            self._unreported.discard(self._pollers.popitem(last=False)[0])
+
     def _describe_consumer(self, call: Call, key: _Key, *, is_stream: bool, prefetch: int) -> ConsumerInfo:
         address = unquote(call.context.peer().partition(":")[2])  # gRPC writes "ipv6:%5B::1%5D:50412".
         member = self._log.status().member
@@ -368,6 +378,7 @@ class ConsumerDirectory:
         """
         known = await self._fetch_consumers_from_leader(call, queue)
         reasons = {holder: each.cannot_stop for holder, each in known.items()}
+        reasons |= {key[1]: each.info.cannot_stop for key, each in self._pollers.items() if key[0] == queue}
         reasons |= {key[1]: each.consumer.cannot_stop for key, each in self._streams.items() if key[0] == queue}
         return {holder: each for holder, each in reasons.items() if each is not None}
 

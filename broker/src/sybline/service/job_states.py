@@ -54,10 +54,11 @@ def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple
     """Return the shell command that stops a running job, or "", and what its user must know."""
     job_id, (command, advice) = content.job_id(), content.framework().stop
     is_typable = job_id[:1].isalnum() and job_id.isprintable()
+    cancel = format_command("sybline", "jobs", "cancel", "--terminate", "--job-id", job_id)
     if command and is_typable:
-        return format_command(*command.split(), job_id), advice
+        return format_command(*command.split(), job_id), f"{advice} `{cancel}` does the same."
     delete = (
-        f"give `sybline jobs cancel` the flag --job-id {format_command(job_id)}"
+        f"`{cancel}` also stops only this job, if its worker can"
         if is_typable
         else f"give `sybline queues purge` the flags --id {message_id} --unacked"
     )

@@ -50,12 +50,11 @@ def send():
 
 def send_after_revocations():
     assert wait_for(app.control.ping)
+    cancelled.apply_async(task_id="revoked elsewhere", countdown=5)
+    link = part.si().set(task_id="revoked link", countdown=5)
+    chord([link | part.si(), part.si()], part.s().set(task_id="body after a link")).delay()
     app.control.revoke("revoked elsewhere", destination=["another@host"])
     app.control.revoke("revoked link")
-    assert wait_for(app.control.ping)  # The worker has then read the commands.
-    cancelled.apply_async(task_id="revoked elsewhere")
-    link = part.si().set(task_id="revoked link")
-    chord([link | part.si(), part.si()], part.s().set(task_id="body after a link")).delay()
 
 
 def note_states():

@@ -2,7 +2,6 @@
 
 import os
 import time
-from datetime import timedelta
 from pathlib import Path
 
 from celery import Celery
@@ -22,16 +21,9 @@ def note(*words):
         file.write(" ".join(words) + "\n")
 
 
-def move_clock(days):
-    moved = app.now() + timedelta(days=days)
-    app.now = lambda: moved
-
-
 @app.task
 def work(name):
     note("ran", name)
-    if name == "first":  # Its next link is sent long after the revocation.
-        move_clock(1)
     while name == "held" and not Path("go-on").exists():
         time.sleep(0.1)
 

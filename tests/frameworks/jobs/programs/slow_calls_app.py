@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from functools import partial
 from pathlib import Path
 
 from celery import Celery, signals
@@ -12,7 +13,7 @@ from job_notes import note
 import sybline.celery
 from sybline.celery.application.workers import result_keys
 from sybline.celery.application.workers.broker_calls import call_broker
-from sybline.celery.revocations import sending
+from sybline.celery.revocations import worker
 
 plain = Celery(broker=os.environ["BROKER_URL"], set_as_current=False)
 app = Celery(broker=os.environ["BROKER_URL"], backend="file://results")
@@ -20,16 +21,17 @@ sybline.celery.setup(app)
 app.conf.update(task_default_queue="jobs", worker_proc_alive_timeout=60, worker_lost_wait=0.1)
 
 
-def call_slowly(*values):
+def call_slowly(call, *values):
     note("call")
     while not Path("open").exists():
         time.sleep(0.05)
-    call_broker(*values)
+    call(*values)
 
 
 @signals.worker_init.connect
 def slow_down(**_):
-    result_keys.call_broker = sending.call_broker = call_slowly
+    result_keys.call_broker = partial(call_slowly, call_broker)
+    worker.cancel_keys = partial(call_slowly, worker.cancel_keys)
 
 
 @app.task(unique=True, reject_on_worker_lost=False)

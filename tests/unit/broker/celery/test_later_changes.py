@@ -1,6 +1,5 @@
 """A call of a task follows the settings, tasks and routes of that moment, whatever the earlier calls have seen."""
 
-from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
@@ -8,7 +7,6 @@ import pytest
 from celery import Celery, uuid
 
 from sybline.celery.application.senders.settings import read_setting
-from sybline.celery.revocations.sending import date_task
 from tests.support.celery_apps import new_app, take_all
 
 TENANT = "x-sybline-group"
@@ -63,9 +61,3 @@ def test_task_that_is_registered_or_routed_after_its_first_call_gets_its_headers
     app.amqp.router.routes = [lambda *_, **__: {"headers": {TENANT: "routed"}}]
     app.send_task("late", ("acme",))
     assert [each.get(TENANT) for each in take_all(app)] == [None, "acme", None, "routed"]
-
-
-def test_task_is_dated_by_the_clock_of_its_application(app: Any) -> None:
-    assert int(app.now().timestamp()) <= date_task(app, {}, None)["timestamp"] <= app.now().timestamp()
-    app.now = lambda: datetime.fromtimestamp(1000, UTC)
-    assert date_task(app, {}, None) == {"timestamp": 1000}

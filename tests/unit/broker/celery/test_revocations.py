@@ -1,63 +1,59 @@
-"""Revocations are stored once, read from where a worker has left off, and bounded."""
+"""What a revocation names, that it is stored or raises, and how the stream of 0.11.0 is read."""
 
 import asyncio
 import math
 from contextlib import ExitStack
-from datetime import timedelta
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from amqp import Message
-from celery import Celery
-from kombu import Connection
-from kombu.exceptions import EncodeError
+from kombu.exceptions import EncodeError, OperationalError
 
-import sybline.celery
+from sybline.celery import UnsupportedBrokerError
 from sybline.celery.revocations import records
 from sybline.celery.revocations.stream import RevocationStream
-from sybline.celery.revocations.worker import RevokedTasks
+from sybline.client.amqp_workers.tunnel import CallRejectedError
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Publish
-from tests.support.celery_apps import connected_app
+from tests.support.amqp import serving_amqp
+from tests.support.celery_apps import connected_app, take_all, url_of
 from tests.support.cluster import Cluster
-from tests.support.waiting import HANG_S, wait_for
+from tests.support.waiting import wait_for
 from tests.unit.broker.state_machine.releases.script import ReplicatedScript
 
 STREAM, REPLIES = "revoked.celery.pidbox", "reply.celery.pidbox"
 
 
 @pytest.mark.slow
-def test_reader_resumes_at_its_offset_unless_the_stream_is_shorter(tmp_path: Path) -> None:
-    def read(offset: int) -> list[str]:
-        found: list[bytes] = []
-        with app.connection_for_read() as connection:
-            RevocationStream(app, connection).catch_up(found.append, offset)
-        return [key.strip('"') for each in found for key in records.decode_record(each)[0]]
+@pytest.mark.parametrize("protocol", [1, 2])
+async def test_only_a_valid_revocation_takes_its_task_out_of_the_queue(protocol: int) -> None:
+    def program() -> None:
+        with connected_app(url_of(amqp), task_protocol=protocol) as app:
+            for name in ("kept", "revoked"):
+                app.send_task("report", task_id=name, headers={"name": name})
+            with pytest.raises(EncodeError):  # As without `setup`.
+                app.control.revoke({"kept"})
+            with pytest.raises(ValueError, match="destination"):
+                app.control.revoke("kept", destination="one@host")
+            app.control.revoke(["revoked", ""])
+            assert [each["name"] for each in take_all(app)] == ["kept"]
 
-    with Cluster(tmp_path, members=1, amqp=True) as cluster, connected_app(cluster.amqp_url(1)) as app:
-        asyncio.run(cluster.start_and_wait())
-        assert read(0) == []
-        with pytest.raises(EncodeError):  # As without `setup`.
-            app.control.revoke({"in a set"})
-        app.control.revoke("a")
-        with app.connection_for_write() as own:
-            app.control.terminate("b", connection=own)
-        assert [read(offset) for offset in range(4)] == [["a", "b"], ["b"], [], ["a", "b"]]
+    async with serving_amqp() as amqp:
+        await asyncio.to_thread(program)
 
 
-@pytest.mark.slow
-def test_revocation_and_task_are_dated_by_one_clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With freezegun's `tz_offset`, Celery's `now` differs from `time.time`."""
-    monkeypatch.setattr("celery.app.base.to_utc", lambda now: now - timedelta(hours=5))
-    with Cluster(tmp_path, members=1, amqp=True) as cluster, connected_app(cluster.amqp_url(1)) as app:
-        asyncio.run(cluster.start_and_wait())
-        app.send_task("report", queue="reports").revoke()
-        found: list[bytes] = []
-        with app.connection_for_read() as connection:
-            RevocationStream(app, connection).catch_up(found.append, 0)
-            sent_s = connection.channel().basic_get("reports").properties["timestamp"]
-    assert 0 <= records.decode_record(*found)[1] - sent_s < HANG_S
+@pytest.mark.parametrize(
+    ("reason", "kind"), [("FORBIDDEN", OperationalError), ("MEMBERS_TOO_OLD", UnsupportedBrokerError)]
+)
+def test_rejected_revocation_raises_and_is_broadcast_only_for_old_members(reason, kind, monkeypatch) -> None:
+    monkeypatch.setattr("sybline.celery.revocations.sending.broadcast_confirmed", broadcast := Mock())
+    with connected_app("amqp://127.0.0.1:1") as app:
+        app.amqp.sybline_tunnel = Mock(call=Mock(side_effect=CallRejectedError("no", reason)))
+        with pytest.raises(kind, match="not stored: no"):
+            app.control.revoke("id")
+    marks = [records.CANCELLED_ARGUMENT in each.args[3] for each in broadcast.call_args_list]
+    assert marks == [False] * (kind is UnsupportedBrokerError)
 
 
 def test_stamp_from_the_command_line_covers_only_its_value() -> None:
@@ -67,41 +63,13 @@ def test_stamp_from_the_command_line_covers_only_its_value() -> None:
     assert times == [0, 0, -math.inf, -math.inf]
 
 
-@pytest.mark.parametrize(
-    ("reach", "later_s", "is_covered"),
-    [
-        (60, 0, True),
-        ("1m", 60, True),
-        (60, 61, False),
-        (0, 0, True),
-        (0, 1, False),
-        (None, 10_800, True),
-        (None, 10_801, False),
-    ],
-)
-def test_only_the_reach_says_which_later_tasks_are_covered(reach, later_s, is_covered, monkeypatch, caplog) -> None:
-    monkeypatch.setattr("celery.worker.state.REVOKE_EXPIRES", 3)
-    sybline.celery.setup(app := Celery(set_as_current=False), revocation_reach=reach)
-    step, request = RevokedTasks(Mock(app=app)), Mock(id="report", request_dict={})
-    step._on_record(b'1000\n"report"')
-    request.message.properties = {"timestamp": 1000 + later_s}
-    assert step.covers(request) == is_covered
-    assert ("revocation_reach" in caplog.text) == (is_covered and later_s > 0)
-
-
-@pytest.mark.parametrize("reach", [-1, "4h", "soon", True])
-def test_invalid_reach_is_rejected(reach) -> None:
-    with pytest.raises(ValueError, match="revocation_reach must be from 0 to 10800 seconds"):
-        sybline.celery.setup(Celery(set_as_current=False), revocation_reach=reach)
-
-
 @pytest.mark.slow
 def test_record_counts_only_on_its_route_and_with_the_date_of_its_storing(tmp_path: Path) -> None:
     with Cluster(tmp_path, members=1, amqp=True) as cluster, ExitStack() as stack:
         asyncio.run(cluster.start_and_wait())
         app = stack.enter_context(connected_app(cluster.amqp_url(1)))
-        app.control.revoke("first")
-        channel = stack.enter_context(Connection(cluster.amqp_url(1))).channel()
+        channel = stack.enter_context(app.connection_for_write()).channel()
+        channel.queue_declare(STREAM, durable=True, auto_delete=False, arguments={"x-queue-type": "stream"})
         app.control.mailbox.reply_exchange(channel).declare()
         for key in ("other", "revoked"):
             channel.queue_bind(STREAM, REPLIES, key)
@@ -109,12 +77,16 @@ def test_record_counts_only_on_its_route_and_with_the_date_of_its_storing(tmp_pa
         channel.queue_declare("detour", arguments=late)
         for exchange, key in ((REPLIES, "other"), ("", "detour"), (REPLIES, "revoked")):
             channel.basic_publish(Message(f'99999999999\n"{key}"'.encode()), exchange, key)
-        asyncio.run(wait_for(lambda: channel.queue_declare(STREAM, passive=True).message_count == 4, what="records"))
-        app.now, found = Mock(return_value=app.now() + timedelta(days=1)), list[bytes]()
-        stream = RevocationStream(app, stack.enter_context(app.connection_for_read()))
-        stream.catch_up(found.append, 0)
-    [(first, first_s), (second, second_s)] = map(records.decode_record, found)
-    assert (first, second, second_s) == (['"first"'], ['"revoked"'], pytest.approx(first_s, abs=HANG_S))
+        asyncio.run(wait_for(lambda: channel.queue_declare(STREAM, passive=True).message_count == 3, what="records"))
+        stream = RevocationStream(app)
+        with app.connection_for_read() as connection:
+            stream.catch_up(connection)
+        assert stream.revoked == {'"revoked"': pytest.approx(app.now().timestamp(), abs=600)}
+        stream.revoked.clear()
+        channel.basic_publish_confirm(Message(b'7\n"next"'), REPLIES, "revoked")
+        with app.connection_for_read() as connection:
+            stream.catch_up(connection)
+        assert stream.revoked == {'"next"': 7}  # It has resumed at its offset.
 
 
 @pytest.mark.parametrize(("exchange", "key"), [(REPLIES, "revoked"), ("", f"{REPLIES}/revoked")])

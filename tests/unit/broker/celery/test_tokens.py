@@ -39,9 +39,9 @@ async def test_worker_keeps_its_task_and_a_sender_reconnects_when_their_first_to
             await worker.wait(lambda: worker.texts, "the task has started")
             token.write_text(issuer.token(scope=SCOPE))
             await worker.wait(lambda: wall_clock_s() > expired_s, "the token has expired")
+            await asyncio.to_thread(app.send_task, "note", ["revoked"], task_id="revoked", countdown=600, declare=[])
             await asyncio.to_thread(app.control.revoke, "revoked")
-            for text in ("revoked", "later"):
-                await asyncio.to_thread(app.send_task, "note", [text], task_id=text, declare=[])
+            await asyncio.to_thread(app.send_task, "note", ["later"], declare=[])
             await worker.wait(lambda: "later" in worker.texts, "the later task has run")
             assert "Connection to broker lost" not in worker.log
             worker.release_tasks()

@@ -12,14 +12,12 @@ from tests.support.celery_apps import new_app
 @pytest.mark.parametrize(
     ("settings", "text"),
     [
-        ({"task_serializer": "auth"}, "no revocation is stored"),
-        ({"worker_enable_remote_control": False}, "runs revoked tasks"),
         ({"task_publish_retry": False}, "a call raises"),
         ({"broker_connection_retry": False}, "this worker exits"),
         ({"worker_cancel_long_running_tasks_on_connection_loss": True}, "a task starts again"),
         ({"task_protocol": 1}, "may stay PENDING"),
         ({"result_backend": "cache+memory://"}, "the body may start early"),
-        ({"task_queues": [Broadcast("all", "everybody")]}, "no dead letters or revocations (everybody)"),
+        ({"task_queues": [Broadcast("all", "everybody")]}, "no dead letters (everybody)"),
         ({"result_backend": "redis://localhost"}, ""),
         ({}, ""),
     ],

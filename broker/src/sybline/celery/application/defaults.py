@@ -7,7 +7,6 @@ from celery import Task
 from celery.utils.imports import symbol_by_name
 
 from sybline.celery.application.chords import counts_each_run
-from sybline.celery.revocations.sending import signs_messages
 
 
 class Default(int):
@@ -80,10 +79,6 @@ def list_voided_guarantees(worker: Any) -> Iterator[str]:
 
 def _list_voided_by_settings(app: Any) -> Iterator[str]:
     conf = app.conf
-    if signs_messages(app):
-        yield "messages are signed, so no revocation is stored, and a worker that starts later runs the revoked task"
-    if not conf.worker_enable_remote_control:
-        yield "worker_enable_remote_control is off, so this worker runs revoked tasks"
     if not conf.task_publish_retry:
         yield "task_publish_retry is off, so a call raises if its member fails, and may still be stored"
     if not conf.broker_connection_retry:
@@ -99,7 +94,7 @@ def _list_voided_by_settings(app: Any) -> Iterator[str]:
 def _list_voided_by_queues(app: Any) -> Iterator[str]:
     queues = app.amqp.queues
     if names := [name for name, each in queues.consume_from.items() if each.auto_delete or each.exclusive]:
-        yield f"auto-delete and exclusive queues keep no dead letters or revocations ({', '.join(names)})"
+        yield f"auto-delete and exclusive queues keep no dead letters ({', '.join(names)})"
 
 
 def _list_voided_by_task(task: Any) -> Iterator[str]:

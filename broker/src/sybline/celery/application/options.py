@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from sybline.celery.revocations.records import REUSE_AFTER_S
 from sybline.client.amqp_workers.resuming import GRACE_S
 from sybline.queue_options.job_limits import JobLimits
 
@@ -18,4 +17,3 @@ class SetupOptions:
     spread_unknown: bool = False
     silence_s: float | None = None
     grace_s: float = GRACE_S
-    revocation_reach_s: float = REUSE_AFTER_S

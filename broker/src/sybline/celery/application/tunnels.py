@@ -1,7 +1,7 @@
 """Gives the tunnel to the API its connections, with an application's URLs, login and TLS settings (ADR-0081)."""
 
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from amqp import Connection, Message
 
@@ -11,15 +11,21 @@ from sybline.client.amqp_workers.failover import CONNECT_S, Send, SendTimeoutErr
 from sybline.client.amqp_workers.tunnel import Tunnel, require_calls
 from sybline.jobs.support import UnsupportedBrokerError
 
+_LOGIN: Final = ("port", "userid", "password", "virtual_host", "ssl", "login_method")
 
-def create_tunnel(app: Any) -> Tunnel:
-    """Return a tunnel, which connects at its first call. That raises UnsupportedBrokerError if the broker has none."""
-    return Tunnel(partial(_KombuLink, app), Connection.recoverable_connection_errors)
+
+def create_tunnel(app: Any, like: Any = None) -> Tunnel:
+    """Return a tunnel, which connects at its first call. That raises UnsupportedBrokerError if the broker has none.
+
+    `like` is a kombu connection to use the broker of, in place of the application's.
+    """
+    broker = {} if like is None else {"url": like.alt or like.hostname} | {name: getattr(like, name) for name in _LOGIN}
+    return Tunnel(partial(_KombuLink, app, broker), Connection.recoverable_connection_errors)
 
 
 class _KombuLink:
-    def __init__(self, app: Any, timeout_s: float) -> None:
-        self._kombu = app.connection_for_write(heartbeat=0, transport_options={"confirm_publish": False})
+    def __init__(self, app: Any, broker: dict[str, Any], timeout_s: float) -> None:
+        self._kombu = app.connection_for_write(heartbeat=0, transport_options={"confirm_publish": False}, **broker)
         self._returned: list[tuple[int, bytes]] = []
         if not uses_amqp(self._kombu):
             raise UnsupportedBrokerError(f"this needs an amqp:// broker, not {self._kombu.as_uri()}")

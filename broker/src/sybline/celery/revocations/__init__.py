@@ -1,1 +1,1 @@
-"""Keeps revocations in a stream, so that they reach workers that start later (ADR-0067)."""
+"""Turns Celery's revocations into cancellations in the broker, and reads those that 0.11.0 has stored (ADR-0067)."""

@@ -1,27 +1,22 @@
-"""The sender's part: it stores a revocation before Celery broadcasts it, and dates each task."""
+"""The sender's part: it cancels tasks in the broker before Celery broadcasts their revocation."""
 
-import logging
-from collections.abc import Mapping, Sequence
+import json
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import ExitStack
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
-from celery import Celery
 from celery.utils.imports import instantiate
-from kombu.exceptions import KombuError
+from kombu.exceptions import OperationalError
 from kombu.serialization import dumps
 
-from sybline.celery.application.connections import as_kombu_error, new_send
+from sybline.celery.application.connections import new_send
 from sybline.celery.application.senders.commands import broadcast_confirmed
-from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.channels import uses_amqp
 from sybline.celery.mixins import Extension, extend
-from sybline.celery.revocations.records import encode_records, keys_of_command
-from sybline.celery.revocations.stream import RevocationStream
-from sybline.clock import SystemClock
-
-_CELERY_NOW: Final = Celery.now
-_CLOCK: Final = SystemClock()
-log = logging.getLogger(__name__)
+from sybline.celery.revocations.records import CANCELLED_ARGUMENT, keys_of_command
+from sybline.jobs.support import UnsupportedBrokerError
 
 
 def extend_control(app: Any) -> None:
@@ -39,48 +34,45 @@ class _Control(Extension):
     app: Any
 
     def broadcast(self, command: str, arguments: Any = None, *values: Any, **options: Any) -> Any:
-        broadcast = partial(
-            broadcast_confirmed, self, self._inherited.broadcast, command, arguments, *values, **options
-        )
-        if keys := keys_of_command(command, dict(arguments or {}, **options)):
-            dumps(arguments, self.app.control.mailbox.serializer)  # A call that raises, as for a set, revokes nothing.
-            with as_kombu_error(), new_send(self.app.conf.broker_transport_options):
-                if not signs_messages(self.app):
-                    store_revocation(self.app, keys, options.get("connection"))
-                if not (values or options.get("reply")):  # The wait for replies has its own timeout.
-                    return broadcast()
-        return broadcast()
+        broadcast = partial(broadcast_confirmed, self, self._inherited.broadcast, command)
+        options_by_name = options | dict(zip(("destination", "connection"), values, strict=False))
+        keys, connection = keys_of_command(command, dict(arguments or {}, **options)), options_by_name.get("connection")
+        is_valid = isinstance(options_by_name.get("destination"), list | tuple | None)  # Otherwise Celery raises.
+        if not (keys and is_valid and uses_amqp(connection or self.app.connection_for_write())):
+            return broadcast(arguments, *values, **options)
+        dumps(arguments, self.app.control.mailbox.serializer)  # A call that raises, as for a set, revokes nothing.
+        try:
+            cancel_keys(self.app, keys, connection)
+        except UnsupportedBrokerError:  # The running workers store it once the members are upgraded.
+            broadcast(arguments, *values, **options)
+            raise
+        # The command has the signal and the replies, and other workers know nothing else.
+        return broadcast({**(arguments or {}), CANCELLED_ARGUMENT: True}, *values, **options)
 
 
-def signs_messages(app: Any) -> bool:
-    """Return whether an application obeys only signed commands. Records have no signature."""
-    return bool(app.conf.task_serializer == "auth")
+def cancel_keys(app: Any, keys: Iterable[str], connection: Any = None) -> None:
+    """Return once the broker, or that of a kombu connection, has stored the cancellation.
 
-
-def store_revocation(app: Any, keys: Sequence[str], connection: Any = None, at_s: float | None = None) -> bool:
-    """Return whether keys were stored. A failure is only logged, because the running workers must still hear them."""
-    if not uses_amqp(connection or app.connection_for_write()):
-        return False
-    records = list(encode_records(keys, at_s or _read_clock(app)))
-    try:
-        call_broker(app, lambda used: RevocationStream(app, used).append(records), connection)
-    except KombuError as error:
-        log.warning("The revocation of %s is not stored, so a worker that starts later may miss it: %s", keys[0], error)
-        return False
-    return True
-
-
-def date_task(app: Any, call: Mapping[str, Any], continued: Any) -> dict[str, Any]:
-    """Return a task's property `timestamp`, which tells it from an earlier one with the same id or stamp.
-
-    A task is as old as the request that it continues. Otherwise a countdown before it would outlast its revocation.
+    Raises:
+        OperationalError: it was denied, or not confirmed in time.
+        UnsupportedBrokerError: the members are too old.
     """
-    if "timestamp" in call:
-        return {}
-    sent_s = (getattr(continued, "properties", None) or {}).get("timestamp")
-    return {"timestamp": sent_s if isinstance(sent_s, int) and sent_s > 0 else max(0, int(_read_clock(app)))}
+    from sybline.celery.application.tunnels import create_tunnel  # These import protobuf, which is slow.
+    from sybline.client.amqp_workers.cancelling import CANCEL_S, cancel_jobs
+    from sybline.client.amqp_workers.tunnel import CallRejectedError
 
-
-def _read_clock(app: Any) -> float:
-    """Return `app.now()` in Unix time. Unless that is replaced, skip its slow conversions between time zones."""
-    return _CLOCK.wall_ms() / 1000 if getattr(app.now, "__func__", None) is _CELERY_NOW else app.now().timestamp()
+    ids, stamps = list[str](), defaultdict[str, list[Any]](list)
+    for each in map(json.loads, keys):
+        ids.append(each) if isinstance(each, str) else stamps[each[0]].append(each[1])
+    timeout_s, tunnel = min(CANCEL_S, new_send(app.conf.broker_transport_options).timeout_s), app.amqp.sybline_tunnel
+    with ExitStack() as stack:
+        if connection is not None:
+            stack.callback((tunnel := create_tunnel(app, like=connection)).close)
+        try:
+            cancel_jobs(tunnel, ids, stamps, timeout_s=timeout_s)
+        except ConnectionError as error:
+            text = f"the revocation is not confirmed within {timeout_s:g} seconds, which send_timeout can shorten"
+            raise OperationalError(f"{text}; it may still be stored: {error}") from error
+        except CallRejectedError as error:
+            kind = UnsupportedBrokerError if error.reason == "MEMBERS_TOO_OLD" else OperationalError
+            raise kind(f"the revocation is not stored: {error}") from error

@@ -12,12 +12,17 @@ CANCEL_S: Final = 180.0  # A member's first call indexes the backlog, and the ca
 
 
 def cancel_jobs(
-    tunnel: Tunnel, job_ids: Iterable[str] = (), stamps: Mapping[str, Any] | None = None, *, terminate: bool = False
+    tunnel: Tunnel,
+    job_ids: Iterable[str] = (),
+    stamps: Mapping[str, Any] | None = None,
+    *,
+    terminate: bool = False,
+    timeout_s: float = CANCEL_S,
 ) -> CancelledJobs:
     """Return once the cancellation is stored, or raise as `Tunnel.call` does."""
     total = CancelledJobs()
     for request in build_cancel_requests(job_ids, stamps, terminate=terminate):
-        total = total.plus(tunnel.call("CancelJobs", request, CancelJobsResponse, timeout_s=CANCEL_S))
+        total = total.plus(tunnel.call("CancelJobs", request, CancelJobsResponse, timeout_s=timeout_s))
     return total
 
 

@@ -172,7 +172,7 @@ class WorkerLeases:
         with self._lock:
             running = [each for each in self._open.values() if not each.carriers]
             ended = [each for each in self._unconfirmed.values() if not each.was_sent and each.verdict != "release"]
-            return {each.message for each in running + ended if not each.is_deleted}
+            return {each.message for each in running + ended if not (each.is_deleted or self.cancellation_of(each))}
 
     def take_late_acks(self, most: int) -> list[str]:
         """Return acked messages whose leases may have been lost, each once. They may have become dead letters."""

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from typing import Final, NamedTuple
 
+from sybline.jobs.cancelling import HELD_SUFFIX
 from sybline.jobs.frameworks import DRAMATIQ_FAILED
 from sybline.state_machine import table_shares
 from sybline.state_machine.cancelling import rows
@@ -138,7 +139,7 @@ def _add_rows(state: State, table: Cancellations, command: CancelJobs, digests: 
 
 def _remove_targets(state: State, table: Cancellations, command: CancelJobs, targets: list[_Target]) -> JobsCancelled:
     by, holders = command.caller.account, list[tuple[int, bytes]]()
-    bodies: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
+    bodies: defaultdict[tuple[str, str], list[tuple[int, int]]] = defaultdict(list)
     leases: defaultdict[tuple[Queue, bytes], list[int]] = defaultdict(list)
     for number, job, queue, key, home, _, has_failed in targets:
         if (leased := queue.leased.at(key)) is not None:
@@ -146,9 +147,9 @@ def _remove_targets(state: State, table: Cancellations, command: CancelJobs, tar
             leases[queue, leased.holder].append(job.position)
         body = remove_message(state, queue, key, ends_windows=not has_failed)
         if job.has_framework and body[1] and not has_failed:
-            bodies[home].append(body)
-    for home, each in bodies.items():
-        add_orphans(state, table, home, each, by)
+            bodies[home, by if leased is None else by + HELD_SUFFIX].append(body)
+    for (home, canceller), each in bodies.items():
+        add_orphans(state, table, home, each, canceller)
     for (queue, holder), ids in leases.items():
         session = state.sessions.get(holder)
         connection = b"" if session is None else session.parent

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -12,7 +12,7 @@ from sybline.celery.application.connections import as_kombu_error, new_send
 from sybline.celery.application.senders.outgoing import FullQueueError, Notice
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, serialize
 from sybline.celery.mixins import Extension, extend
-from sybline.client.amqp_workers.failover import RESPONSE_S, current_send
+from sybline.client.amqp_workers.failover import RESPONSE_S
 
 _CONFIRM_S: Final = RESPONSE_S + 2  # It follows the limits for a silent member.
 _REPLY_AT: Final = 3  # Of the parameter `reply`, among those after the command.
@@ -33,14 +33,6 @@ def broadcast_confirmed(control: Any, broadcast: Callable[..., Any], command: st
         return broadcast(command, *values, **options)
     finally:
         _sender.reset(token)
-
-
-@contextmanager
-def _sending(connection: Any) -> Iterator[None]:
-    with as_kombu_error(), ExitStack() as stack:
-        if current_send.get() is None:  # That of a revocation also covers its record.
-            stack.enter_context(new_send(connection.transport_options))
-        yield
 
 
 class _Mailbox(Extension):
@@ -67,7 +59,7 @@ class _CommandProducer:
         serialize(command := Notice(body["method"], {}, body=body, options=options))
         pipeline = Pipeline(self._producer, self._app.amqp.sybline_producers, _CONFIRM_S, waits_for_alarm=False)
         try:
-            with _sending(self._producer.connection):
+            with as_kombu_error(), new_send(self._producer.connection.transport_options):
                 pipeline.add(command)
                 pipeline.flush()
         except FullQueueError as error:

@@ -13,10 +13,13 @@ from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
 from sybline.celery.application.senders.unsent_links import divert
 from sybline.celery.channels import check_broker, publish_confirmed, uses_amqp
 from sybline.client.amqp_workers.failover import is_follow_up
+from sybline.clock import SystemClock
+from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER
 
 # The keywords of a call that continues a job. The last counts only if the running task has a successor.
 _CONTINUING: Final = ("retries", "parent_id", "replaced_task_nesting", "task_id")
+_CLOCK: Final = SystemClock()
 
 
 @dataclass(eq=False)
@@ -36,6 +39,7 @@ class OutgoingTask:
     was_unroutable: bool = False
     waits_for_room: bool = False  # It is a follow-up, whose error would fail its job.
     parent: Any = None  # The request of the running task that it continues.
+    ancestor: Any = None  # Likewise, but never that of a task whose own code sends a new job.
     number: str = ""  # Its sequence header, until the broker has answered that attempt.
     may_have_copy: bool = False  # An attempt without a number got no answer.
     # A weak reference, because a result that is freed late cancels the wait of another one with its id.
@@ -86,6 +90,22 @@ class OutgoingTask:
             return None
         has_successor = request.chord or request.chain or running.name == "celery.chord_unlock"
         return request if has_successor or any(map(self.call.get, _CONTINUING[:-1])) else None
+
+    def find_ancestor(self, app: Any) -> Any:
+        """Return the continued request, unless it is one only because this task has an id of its caller's choice."""
+        if not (running := app.current_worker_task) or (request := running.request).is_eager:
+            return None
+        is_sent_by_celery = is_follow_up() or running.name == "celery.chord_unlock"
+        is_same_job = self.call.get("task_id") == request.id
+        return request if is_sent_by_celery or is_same_job or any(map(self.call.get, _CONTINUING[:-1])) else None
+
+    def inherit_age(self, options: dict[str, Any]) -> dict[str, Any]:
+        """Return the options with the origin and the time that tell this job from others with its id or stamp."""
+        if origin := getattr(self.ancestor, LINEAGE_HEADER, None):
+            options = options | {"headers": options["headers"] | {LINEAGE_HEADER: origin}}
+        sent_s = (getattr(self.ancestor, "properties", None) or {}).get("timestamp")
+        # The revocations of 0.11.0 are compared with this time.
+        return {"timestamp": sent_s if isinstance(sent_s, int) else _CLOCK.wall_ms() // 1000} | options
 
     def outlasts_outage(self, app: Any) -> bool:
         """Return whether the task continues a job, and its application has left the retries of a send on."""

@@ -12,6 +12,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from celery import Celery
+from celery._state import _task_stack
 from celery.app.amqp import task_message
 from celery.utils.imports import instantiate
 from kombu.common import Broadcast
@@ -33,7 +34,6 @@ from sybline.celery.application.workers.time_limits import stopped_clock
 from sybline.celery.channels import uses_amqp
 from sybline.celery.messages import ETA_HEADER, pack_properties
 from sybline.celery.mixins import Extension, extend
-from sybline.celery.revocations.sending import date_task
 from sybline.celery.send_hook import send_hook
 from sybline.client.amqp_workers.failover import CONNECT_S
 from sybline.client.amqp_workers.producers import ProducerPool
@@ -109,6 +109,7 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
         values, options = (), task.call | {"countdown": None, "eta": None}  # Celery would use its delay queues.
     settings = read_setting(app, "broker_transport_options")
     task.parent, task.waits_for_room = task.continued_request(app), task.outlasts_outage(app)
+    task.ancestor = task.find_ancestor(app) if _task_stack.stack else None
     attempts = connections.new_send(settings, continues_job=task.waits_for_room)
     token = _outgoing.set(task)
     try:
@@ -172,8 +173,9 @@ class _Amqp(Extension):
             def send_as(task: OutgoingTask, *, is_relayed: bool) -> Any:
                 call = task.call | {"headers": options.get("headers")}
                 own = TaskHeaders(self.app, name, call, is_relayed=is_relayed)
-                changed = options | _adapt_message(task, message, own, producer.connection)
-                changed |= date_task(self.app, task.call, task.continued_request(self.app))
+                changed = task.inherit_age(options | _adapt_message(task, message, own, producer.connection))
+                if "id" not in message.headers:  # With task protocol 1, the broker needs it to cancel the task.
+                    changed.setdefault("message_id", task.id)
                 own_producer = _TaskProducer(self.app, task, message.headers, producer, options.get("queue"))
                 return send(own_producer, name, message, *values, **changed)
 

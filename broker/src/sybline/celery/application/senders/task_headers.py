@@ -25,6 +25,7 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.celery.application.senders.task_options import find_options
 from sybline.celery.messages import ETA_HEADER
+from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.jobs.frameworks import ERROR_HEADER
 from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, is_next_run, to_delay_ms, without_key
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
@@ -114,7 +115,7 @@ class TaskHeaders:
     def _read_given(self) -> dict[str, Any]:
         """Return the caller's headers. A retry or a subtask may have copied some that are not true of it."""
         given, inherited = self._options.get("headers") or {}, self._inherited
-        stale, kept = {WAITED_HEADER, UNIQUE_EXPIRES_HEADER}, {}
+        stale, kept = {WAITED_HEADER, UNIQUE_EXPIRES_HEADER, LINEAGE_HEADER}, {}
         if given.get(ERROR_HEADER) == inherited.get(ERROR_HEADER):
             stale.add(ERROR_HEADER)
         if SCHEDULE_HEADER in inherited:

@@ -17,6 +17,7 @@ from sybline.celery.application.workers.broker_calls import call_broker
 from sybline.celery.application.workers.result_guards import outlast, read_result, renew_django_connections, waiting
 from sybline.celery.messages import MALFORMED
 from sybline.jobs import orphans
+from sybline.jobs.cancelling import HELD_SUFFIX, read_canceller
 
 # A worker of 0.11.0 made an orphan if its backend failed. These errors of the dead letter say how the task had ended.
 REVOKED_TEXT: Final = "TaskRevokedError: "
@@ -72,17 +73,23 @@ def fail_message(app: Any, message: Any, error: Exception) -> None:
 
 
 @repeating_report()
-def end_orphan(app: Any, message: Any, keep_claim: Callable[[], bool] = lambda: True) -> bool:
-    """End a task whose worker has died. Return False if that must be tried again.
+def end_orphan(app: Any, message: Any, keep_claim: Callable[[], bool] = lambda: True, events: Any = None) -> bool:
+    """End a task that is cancelled, or whose worker has died. Return False if that must be tried again.
 
     `keep_claim` is called once the backend has responded. It returns False if the claim has been released.
+    `events` is the worker's dispatcher.
     """
     renew_django_connections()
+    cause = str((message.headers or {}).get(orphans.CAUSE_HEADER, ""))
+    if read_canceller(cause) is not None:
+        context = _read_context(message)
+        return context is None or _try_storing(
+            context, partial(_end_cancelled, app, context, cause, keep_claim, events)
+        )
     if (has_succeeded := pass_on_success(app, message)) is not False:
         return has_succeeded is not None
     if not keep_claim():
         return False
-    cause = str((message.headers or {}).get(orphans.CAUSE_HEADER, ""))
     log.error("The task %s has failed: %s", (message.headers or {}).get("id"), cause or orphans.ERROR_TEXT)
     if (context := _read_context(message)) is None:
         return True
@@ -94,6 +101,24 @@ def end_orphan(app: Any, message: Any, keep_claim: Callable[[], bool] = lambda: 
         context.chain = context.errbacks = None
     error = BackendStoreError(cause) if cause else WorkerLostError(orphans.ERROR_TEXT)
     return _store_failure(backend, context, error, None, has_result)
+
+
+def _end_cancelled(app: Any, context: Any, cause: str, keep_claim: Callable[[], bool], events: Any) -> None:
+    """Report a task as revoked. If a worker had it, that one sends the signal and the event, or lets it run on."""
+    task, reason = app.tasks.get(context.task), f"cancelled by {read_canceller(cause)}"
+    backend = (task or app).backend
+    # The task has run on, or a later one has its id.
+    has_ended = read_result(backend, context.id)["status"] in (states.SUCCESS, states.FAILURE)
+    if not keep_claim():
+        return
+    stores = not context.ignore_result or getattr(task, "store_errors_even_if_ignored", False)
+    backend.mark_as_revoked(context.id, reason, context, stores and not has_ended)
+    log.info("Discarding revoked task: %s[%s], %s", context.task, context.id, reason)
+    if task is not None and not cause.endswith(HELD_SUFFIX):
+        fields = {"terminated": False, "signum": None, "expired": False}
+        if events and events.enabled and task.send_events:
+            events.send("task-revoked", uuid=context.id, **fields)
+        signals.task_revoked.send(task, request=context, **fields)
 
 
 def pass_on_success(app: Any, message: Any) -> bool | None:

@@ -37,7 +37,7 @@ class Orphans(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is not c
 
         def store(message: Any, keep_claim: Callable[[], bool]) -> bool:
             unwrap_envelope(message)
-            return end_orphan(consumer.app, message, keep_claim)
+            return end_orphan(consumer.app, message, keep_claim, consumer.event_dispatcher)
 
         self._timer = consumer.timer.call_repeatedly(
             orphans.POLL_S, held.tick, (watch_orphans(tasks.channel, on_orphan),)

@@ -27,6 +27,7 @@ from sybline.celery.channels import is_last_attempt, lease_of
 from sybline.celery.exception_chains import chain_of
 from sybline.celery.messages import ETA_HEADER
 from sybline.celery.mixins import Extension
+from sybline.celery.revocations.worker import forget_revocation
 from sybline.jobs.endings import Ending
 from sybline.util.error_texts import describe_error
 
@@ -88,6 +89,8 @@ class JobRequest(Extension):
         self._job_queue = self.job_consumer.job_queue_of(self.message)
         if (lease := lease_of(self.message)) is not None:
             lease.job = self
+        elif self._job_queue and not self.request_dict.get("parent_id"):  # Without a lease, a link has no origin.
+            forget_revocation(self)
         result_keys.note_queue(self, self._job_queue)
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
@@ -99,13 +102,16 @@ class JobRequest(Extension):
         return bool(self.time_start or self._is_ending)
 
     def revoked(self) -> Any:
-        # The copies of a broadcast share their id, and a revocation may be meant for one worker.
-        if self._job_queue and self.job_consumer.revocations.covers(self) and self.id not in state.revoked:
+        if self._is_ending:  # Celery notes that only after the wait for the result backend.
+            return True
+        consumer, lease = self.job_consumer, lease_of(self.message)
+        if (lease and consumer.resumer.leases.cancellation_of(lease)) or (
+            self._job_queue and consumer.revocations.covers(self)
+        ):
             state.revoked.add(self.id)
-            try:
-                return self._inherited.revoked()
-            finally:
-                state.revoked.discard(self.id)  # A newer task may have the same id.
+        elif self._job_queue and lease and ("id" in self.message.headers or self.message.properties.get("message_id")):
+            # The broker can find this task, and would have sent a notice.
+            forget_revocation(self)
         return self._inherited.revoked()
 
     def _kind_kept_at_expiry(self) -> str:

@@ -158,6 +158,8 @@ class ResultGuard(chords.ChordCounting):
         return self._end_task(partial(super().mark_as_failure, task_id, *values, **options), task_id, options)
 
     def mark_as_revoked(self, task_id: str, *values: Any, **options: Any) -> Any:
+        if _deferred_to.get() is not None and chords.is_in_cluster(self) and not (values[1:] or options.get("request")):
+            return None  # The cancellation is its result. Without an origin, this one could end a later task.
         return self._end_task(partial(super().mark_as_revoked, task_id, *values, **options), task_id, options)
 
     def _end_task(self, store: Callable[[], Any], task_id: str, options: dict[str, Any]) -> Any:

@@ -13,8 +13,8 @@ from celery.worker import state
 
 from sybline.amqp_codec import extensions
 from sybline.celery.application.workers.locks import RetryingBlueprint
+from sybline.celery.application.workers.notices import watch_cancels
 from sybline.celery.application.workers.pooled import keeping_pooled, list_pooled
-from sybline.celery.application.workers.pulse import Pulse
 from sybline.celery.application.workers.stopping import StoppingConsumer
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.channels import lease_of
@@ -22,6 +22,8 @@ from sybline.celery.mixins import Extension, extend, with_mixin
 from sybline.client.amqp_workers.failover import Send, raise_if_stopping
 from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict, WorkerLeases, send_verdict
 from sybline.client.amqp_workers.resuming import RefusedError, ResumeOptions, Resumer
+from sybline.jobs.cancelling import LINEAGE_HEADER
+from sybline.jobs.origins import origin_of
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +40,7 @@ class ResumingConsumer(StoppingConsumer):
     def __init__(self, on_task_request: Callable[[Any], object], *values: Any, **options: Any) -> None:
         app = options["app"]
         chosen = ResumeOptions(app.sybline_options.silence_s, app.sybline_options.grace_s)
-        self.resumer = Resumer(chosen, partial(_ResumingConnection, app, self.keepalive.pulse))
+        self.resumer = Resumer(chosen, partial(_ResumingConnection, self))
         self._resumable: Any = None  # The channel of the tasks.
         self._has_lost_connection = False
         self.Blueprint = with_mixin(self.Blueprint, RetryingBlueprint)
@@ -76,6 +78,8 @@ class ResumingConsumer(StoppingConsumer):
         """Have the tasks come with receipts. Call this once they have their channel."""
         self.resumer.on_reconnect(is_resumable=self.can_resume)
         self._resumable = None
+        if self.uses_amqp:
+            watch_cancels(self, self.task_consumer.channel, is_resumable=self.can_resume)
         if self.can_resume:
             connection, channel = self.connection.connection, extend(self.task_consumer.channel, _ResumableChannel)
             channel.leases, channel.by_tag = self.resumer.leases, {}
@@ -155,8 +159,10 @@ class _ResumableChannel(Extension):
 
     def receive(self, message: Any) -> bool:
         """Note a delivery, and return whether its task is to start."""
+        origin = origin_of(message.headers)
         if (receipt := message.headers.pop(extensions.RECEIPT_HEADER, None)) is None:  # It comes from a stream.
             return True
+        message.headers[LINEAGE_HEADER] = str(origin)  # Its result, its retries, its links and its copies take it.
         lease = self.leases.receive(self.leased, receipt, partial(self._send, tag := message.delivery_tag))
         if lease is not None:
             message.sybline_lease = self.by_tag[tag] = lease
@@ -206,13 +212,14 @@ def _translating_errors() -> Iterator[None]:
 class _ResumingConnection:
     """The `ResumingConnection` of py-amqp."""
 
-    def __init__(self, app: Any, pulse: Pulse) -> None:
-        self._client = app.connection_for_read(heartbeat=app.conf.broker_heartbeat)
+    def __init__(self, consumer: Any) -> None:
+        self._client = consumer.app.connection_for_read(heartbeat=consumer.app.conf.broker_heartbeat)
         with _translating_errors():
             self._client.ensure_connection(max_retries=0, reraise_as_library_errors=False)
             self._connection = connection = self._client.connection
-            pulse.watch(connection)
+            consumer.keepalive.pulse.watch(connection)
             self._channel = connection.channel()
+            watch_cancels(consumer, self._channel)
         self.channel = LeaseChannel(connection.client_properties, connection.sock.fileno())
         self.capabilities = connection.server_properties["capabilities"]
         connection.on_lost = lambda: None  # The socket then outlives `collect`.

@@ -1,0 +1,41 @@
+"""Tasks that are revoked in each of their states. `plain` is a sender without `setup`."""
+
+import os
+
+from celery import Celery, chord, signals  # noqa: F401 - the tests' programs use it
+from job_notes import note, wait_for_file
+
+import sybline.celery
+
+plain = Celery(broker=os.environ["BROKER_URL"], set_as_current=False, task_default_queue="jobs")
+app = Celery(broker=os.environ["BROKER_URL"], backend=os.environ.get("RESULTS_URL"), task_default_queue="jobs")
+sybline.celery.setup(app, **({} if "RESULTS_URL" in os.environ else {"results": "1h"}))
+
+
+@app.task(bind=True)
+def work(self, name, then=""):
+    note("ran", name)
+    if then:
+        wait_for_file("go-on")
+    if then == "retry":
+        raise self.retry(countdown=0)
+    if then == "send":
+        work.apply_async(["sent-again"], task_id="sent-by-a-task", headers=self.request.headers)
+
+
+@app.task
+def on_error(request, *_):
+    note("errback", request.id)
+
+
+@signals.task_revoked.connect
+def on_revoked(request, terminated, signum, **_):
+    note("revoked", request.id, *([int(signum)] if terminated else []))
+
+
+def job(name, then="", **options):
+    return work.si(name, then).set(task_id=name, **options)
+
+
+def print_states(names):
+    print(*(app.AsyncResult(each).state for each in names.split()))
