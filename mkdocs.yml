@@ -55,6 +55,7 @@ nav:
           - celery.md
           - celery-from-redis.md
           - django.md
+          - taskiq.md
           - jobs.md
           - celery-removal.md
       - Write tasks:

@@ -19,7 +19,7 @@ BENCH.drain = tests.bench.drain
 BENCH.flow = tests.bench.flow_control $(PARTS)
 ## the confirms of one virtual host while another one floods, beside RabbitMQ
 BENCH.neighbour = tests.bench.neighbour
-## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=celery: 41, PLAN=dramatiq: 8, PLAN=all: over 120; takes parts, RELEASE=commit, SECONDS=n
+## Sybline beside NATS JetStream and RabbitMQ, about 10 minutes; PLAN=network-disk: 8, PLAN=celery: 41, PLAN=dramatiq: 8, PLAN=taskiq: 8, PLAN=all: over 120; takes parts, RELEASE=commit, SECONDS=n
 BENCH.peers = tests.bench.peers $(if $(PLAN),--plan $(PLAN)) $(if $(RELEASE),--release $(RELEASE)) $(if $(SECONDS),--seconds $(SECONDS)) $(if $(PARTS),--only $(PARTS))
 ## a restart beside the last release, and the repair of one record; GB=size of the backlog (default 1)
 BENCH.repair = tests.bench.repair $(if $(GB),--gigabytes $(GB))

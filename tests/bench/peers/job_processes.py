@@ -1,4 +1,4 @@
-"""The processes of a benchmarked Celery or dramatiq application. They start by forks, which saves much time."""
+"""The processes of a benchmarked Celery, dramatiq or taskiq application. They start by forks, which saves much time."""
 
 import contextlib
 import importlib

@@ -9,9 +9,10 @@ from tests.bench.peers.dramatiq_jobs import DRAMATIQ
 from tests.bench.peers.fleet import FLOWS, MANY_CONSUMERS
 from tests.bench.peers.scenarios import IN_GO, IN_PYTHON, Scenario
 from tests.bench.peers.streams import STREAMS
+from tests.bench.peers.taskiq_jobs import TASKIQ
 
 BROKERS = ("sybline", "release", "sybline-amqp", "jetstream-always", "rabbitmq", "jetstream", "redis")
-JOBS = (*CELERY, *DRAMATIQ)
+JOBS = (*CELERY, *DRAMATIQ, *TASKIQ)
 # In the order in which they run.
 SCENARIOS = (*FLOWS, *IN_GO, *IN_PYTHON, *JOBS, *MANY_CONSUMERS, STREAMS)
 OURS, SYNCING = BROKERS[:2], BROKERS[:5]
@@ -59,6 +60,7 @@ PLANS: dict[str, Plan] = {
         Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-own-results", "celery-backlog"), SERIES),
     ),
     "dramatiq": (Part((*OVER_AMQP, "redis"), [each.name for each in DRAMATIQ], SERIES),),
+    "taskiq": (Part(("sybline", "rabbitmq", "redis"), [each.name for each in TASKIQ], SERIES),),
     "streams": (Part(COMPARED, ("streams",)),),
     "all": (
         Part(SYNCING, [each.name for each in FLOWS]),

@@ -26,6 +26,7 @@ class Run:
 
     message: Message
     task_id: str | None  # None until it starts, if its message has no such header.
+    slots: int  # How many its worker knew of at the delivery.
     task: asyncio.Task[Any] | None = None  # The one in which taskiq processes it.
     result: TaskiqResult[Any] | None = None
     error: BaseException | None = None  # What its function has raised. A retry replaces that in the result.

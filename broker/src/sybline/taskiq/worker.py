@@ -31,6 +31,8 @@ from sybline.taskiq.sending import Outgoing
 if TYPE_CHECKING:
     from sybline.taskiq.broker import SyblineBroker
 
+_PROBE_S: Final = 0.1  # The prefetch doubles with each round trip in this time.
+_ACK_PERIOD_S: Final = 0.005
 _CANNOT_STOP: Final = "its worker can interrupt only the tasks that are `async def`"
 
 
@@ -57,8 +59,8 @@ class Worker(TaskiqMiddleware):
     """One consumer, and the first middleware while that is open.
 
     A broker is not told how many jobs the receiver may run. But the receiver asks for a job only when it has a free
-    slot, so each request shows a lower bound, which becomes the prefetch. A job keeps its slot until its ack is stored,
-    so that short jobs reveal the slots too.
+    slot, so each request shows a lower bound, which becomes the prefetch. Short jobs would never fill the slots. So a job
+    keeps its slot until its ack is stored, and a little longer while the bound still rises.
     """
 
     broker: "SyblineBroker"
@@ -84,7 +86,7 @@ class Worker(TaskiqMiddleware):
         try:
             async for message in self._consumer:
                 task_id = message.headers.get(TASKIQ.id)
-                self._unstarted.append(run := Run(message, task_id if isinstance(task_id, str) else None))
+                self._unstarted.append(run := Run(message, task_id if isinstance(task_id, str) else None, self._slots))
                 self._runs += 1
                 yield AckableMessage(data=message.body, ack=partial(self._end, run))
                 if self._slots <= self._runs < PREFETCH_MAX:
@@ -137,9 +139,13 @@ class Worker(TaskiqMiddleware):
                 self._set_prefetch()
             elif run.task_id is not None and run.result is not None and run.has_result and not run.is_saved:
                 await self._store(run.task_id, run.result)  # The receiver has tried only once.
+            if self._consumer.subscription.messages:  # More jobs are about to end, and their acks share one request.
+                await asyncio.sleep(-asyncio.get_running_loop().time() % _ACK_PERIOD_S)
             confirmation = self._settle(run, run.failure)
         with suppress(BrokerError):  # The client logs that, and keeps an ack for the member at which it resumes.
             await confirmation
+        if run.has_returned and self._slots > run.slots:
+            await asyncio.sleep(_PROBE_S)
 
     def _settle(self, run: Run, failure: BaseException | None) -> Confirmation:
         return run.message.ack() if failure is None else run.message.reject(error=self.broker.describe(failure))
