@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from sybline import limits
-from sybline.delivery.job_records import RunRecord
+from sybline.delivery.job_records import Copy, RunRecord
 from sybline.delivery.rows import Row
 from sybline.errors import Overloaded
 from sybline.service.audit import ScanAudit
@@ -30,7 +30,7 @@ _BATCH_JOBS: Final = 300  # A command cannot be interrupted, and each job takes 
 _ROUNDS_MAX: Final = 5
 _NOT_STOPPED_MAX: Final = 20
 _AUDITED_MAX: Final = 10
-_NOT_ANNOUNCED: Final = "its worker has not said that it can stop jobs, which takes Sybline's package"
+_NOT_ANNOUNCED: Final = "its worker has left, or has not said that it can stop jobs, which takes Sybline's package"
 type Accepts = Callable[[JobIdentity, Row], bool]
 type _Described = dict[int, tuple[FoundJob, RunRecord]]  # By the id of a message.
 type Response = pb.CancelJobsResponse | pb.CancelMatchingResponse
@@ -48,7 +48,7 @@ class Cancelling:
     """The operations of one member."""
 
     def __init__(self, api_context: ApiContext, gate: Gate, scanner: Scanner, directory: ConsumerDirectory) -> None:
-        self._machine, self._log, self._scanner = api_context.machine, api_context.log, scanner
+        self.machine, self._log, self._scanner = api_context.machine, api_context.log, scanner
         self.gate, self.directory, self.counter = gate, directory, gate.multiplexer.jobs
         self.index = JobIndex(api_context, scanner)
         api_context.log.on_applied(self._on_applied)
@@ -66,11 +66,10 @@ class Cancelling:
         job_ids = {hash_key(call.caller.vhost, each): each for each in request.job_ids}
         digests = [*job_ids, *(identity.hash_stamp(call.caller.vhost, each) for each in request.stamps)]
         audit = ScanAudit({"job_ids": request.job_ids[:_AUDITED_MAX], "stamps": request.stamps[:_AUDITED_MAX]})
-        change, wanted = (
-            Change(self, call, pb.CancelJobsResponse(), terminate=request.terminate, audit=audit),
-            set(digests),
-        )
+        change = Change(self, call, pb.CancelJobsResponse(), terminate=request.terminate, audit=audit)
+        wanted = set(digests)
         await change.search(digests, lambda job, _: not wanted.isdisjoint(job.digests), job_ids, has_rows=False)
+        await change.stop_cancelled(request.job_ids)
         return change.response.SerializeToString()
 
     async def cancel_waiting(self, call: Call, name: str, key_digest: bytes) -> int:
@@ -79,14 +78,14 @@ class Cancelling:
         change, before = Change(self, call, pb.CancelJobsResponse(), terminate=False), -1
         while before < change.response.cancelled:
             before, queue = change.response.cancelled, call.caller.queue_key(name)
-            await change.cancel_messages(name, list(self._machine().list_waiting_with_key(queue, key_digest)))
+            await change.cancel_messages(name, list(self.machine().list_waiting_with_key(queue, key_digest)))
         return before
 
     async def read(
         self, call: Call, name: str, ids: Iterable[int], accepts: Accepts, known: _Described | None = None
     ) -> list[_Job]:
         """Return those of these messages that a queue still has, and that the caller may cancel."""
-        machine, queue, described = self._machine(), call.caller.queue_key(name), dict(known or {})
+        machine, queue, described = self.machine(), call.caller.queue_key(name), dict(known or {})
         if not machine.queue_number(queue):
             return []
         peeked = {each.position: each for id_ in sorted(ids) for each in machine.peek_one(queue, id_)}
@@ -109,7 +108,7 @@ class Cancelling:
 
     def _on_applied(self) -> None:
         """Every member has these events. That of a consumer notifies it, and the leader records arrivals."""
-        machine = self._machine()
+        machine = self.machine()
         while machine.cancelled_leases:
             self.gate.consumers.on_cancelled(machine.cancelled_leases.popleft())
         while machine.cancelled_arrivals:
@@ -120,16 +119,17 @@ class Cancelling:
 
 def _begin_record(body: memoryview, headers: bytes, group: str) -> RunRecord:
     job_id, copy = FrameworkJobReader().read_identity(body, headers)
-    return RunRecord(MessageContent(body, headers, group).job(), job_id, group, "", copy, 0, 0, 0)
+    return _new_record(MessageContent(body, headers, group).job(), job_id, group, copy)
+
+
+def _new_record(name: str, job_id: str, group: str, copy: Copy = (0, 0)) -> RunRecord:
+    return RunRecord(name, job_id, group, "", copy, 0, 0, 0)
 
 
 def _describe(name: str, hits: Hits, job_ids: Mapping[bytes, str]) -> _Described:
     """Return what the index and the request say of the messages that were found by their job's id."""
     return {
-        id_: (
-            FoundJob(name, id_, digest, kind.has_framework),
-            RunRecord(kind.name, job_ids[digest], kind.group, "", (0, 0), 0, 0, 0),
-        )
+        id_: (FoundJob(name, id_, digest, kind.has_framework), _new_record(kind.name, job_ids[digest], kind.group))
         for id_, (digest, kind) in hits.items()
         if kind is not None and digest in job_ids
     }
@@ -148,19 +148,27 @@ class Change:
         """Cancel the jobs in messages of a queue. Return False, without a change, if the index needs another call."""
         cancelling, call = self._cancelling, self._call
         jobs = await cancelling.read(call, name, ids, lambda *_: True)
-        if any(each.record.started_ms and each.found.digest for each in jobs) and not await cancelling.index.catch_up(
-            call
-        ):
+        has_running = any(each.record.started_ms and each.found.digest for each in jobs)
+        if has_running and not await cancelling.index.catch_up(call):
             return False
         reply = await self._commit(jobs)
         # A running job publishes its retry before its ack. That is no further job.
         if running := {jobs[number].found.digest for number, _ in reply.holders} - {b""}:
-            await Change(
-                cancelling, call, pb.CancelJobsResponse(), terminate=self._terminate, audit=self._audit
-            ).search(
+            retries = Change(cancelling, call, pb.CancelJobsResponse(), terminate=self._terminate, audit=self._audit)
+            await retries.search(
                 sorted(running), lambda job, row: job.id in running and identity.is_retry(row.bodies, row.headers), {}
             )
         return True
+
+    async def stop_cancelled(self, job_ids: Iterable[str], name: str = "") -> None:
+        """With `terminate`, stop the jobs that were cancelled without it, in one queue or in all."""
+        caller, machine, jobs = self._call.caller, self._cancelling.machine(), list[_Job]()
+        for job_id in set(job_ids) if self._terminate else ():
+            for row in machine.list_cancelled_runs(caller.vhost, hash_key(caller.vhost, job_id)):
+                if name in ("", row.queue) and machine.decide(caller, CancelJob(row.queue)) is None:
+                    found = FoundJob(row.queue, row.message_id, b"", has_framework=False, holder=row.holder)
+                    jobs.append(_Job(found, _new_record("", job_id, ""), caller.queue_key(row.queue)))
+        await self._commit(jobs)
 
     async def search(
         self, digests: Sequence[bytes], accepts: Accepts, job_ids: Mapping[bytes, str], *, has_rows: bool = True
@@ -169,13 +177,9 @@ class Change:
         for _ in range(_ROUNDS_MAX):
             is_last = has_rows
             async for found in self._cancelling.index.find(self._call, digests, _BATCH_JOBS):
-                jobs = [
-                    job
-                    for name, hits in found.items()
-                    for job in await self._cancelling.read(
-                        self._call, name, hits, accepts, _describe(name, hits, job_ids)
-                    )
-                ]
+                jobs: list[_Job] = []
+                for name, hits in found.items():
+                    jobs += await self._cancelling.read(self._call, name, hits, accepts, _describe(name, hits, job_ids))
                 reply = await self._commit(jobs, () if has_rows else digests)
                 has_rows, is_last = True, is_last and len(reply.numbers) == len(jobs)
             if is_last:

@@ -54,12 +54,10 @@ class OrphanClaims:
 
     async def _claim_cancelled(self, call: Call, name: str, most: int) -> list[ClaimedOrphan]:
         context, queue = self._api_context, call.caller.queue_key(name)
-        found = {
-            each.position: each for each in context.machine().find_cancelled_orphans(queue, context.log.now_ms(), most)
-        }
-        if not found or await self._gate.execute(
-            call, ClaimCancelled(call.caller, name, tuple(found), "claim")
-        ) == Moved(0):
+        listed = context.machine().find_cancelled_orphans(queue, context.log.now_ms(), most)
+        found = {each.position: each for each in listed}
+        claim = ClaimCancelled(call.caller, name, tuple(found), "claim")
+        if not found or await self._gate.execute(call, claim) == Moved(0):
             return []
         deliveries = [Delivery(each.position, 1, each.size_bytes, 0, 0) for each in found.values()]
         return [
@@ -71,11 +69,9 @@ class OrphanClaims:
     async def finish(self, call: Call, queue: str, positions: Collection[int], *, is_stored: bool = True) -> None:
         """Forget orphans whose results are stored, or have them offered again."""
         machine, key = self._api_context.machine(), call.caller.queue_key(queue)
-        cancelled = tuple(each for each in positions if machine.has_cancelled_orphan(key, each))
-        if cancelled:
-            await self._gate.execute(
-                call, ClaimCancelled(call.caller, queue, cancelled, "done" if is_stored else "release")
-            )
+        if cancelled := tuple(each for each in positions if machine.has_cancelled_orphan(key, each)):
+            ending = ClaimCancelled(call.caller, queue, cancelled, "done" if is_stored else "release")
+            await self._gate.execute(call, ending)
         for position in set(positions).difference(cancelled):
             command = ClaimOrphan(call.caller, queue, position, is_done=True, is_released=not is_stored)
             await self._gate.execute(call, command)

@@ -14,7 +14,7 @@ from sybline.errors import Overloaded, PublishBlocked
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
-from sybline.service.errors import TrustedText
+from sybline.service.errors import TrustedText, call_error
 from sybline.service.gate import Gate
 from sybline.service.validation import check_known_fields, check_queue_name, invalid, too_large
 from sybline.service.waiters import LongLivedCalls
@@ -61,6 +61,9 @@ class ResultOperations:
             raise PublishBlocked(voters=voters)
         if self._gate.multiplexer.windows.has_alarm() and self._context.room.is_near_limit():
             raise Overloaded("memory for results")
+        if quota := self._machine().find_full_result_quota(call.caller.vhost):
+            text = "the results of the virtual host have reached its {}; retry when some have expired"
+            raise call_error("RESOURCE_EXHAUSTED", text, TrustedText(quota), reason="LIMIT", retry_after_s=1.0)
         # A body is never empty, because it has the status.
         bodies = [
             pb.Result(

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.cancelling.arrivals import check_arrivals
 from sybline.state_machine.commands import (
     AnyCommand,
     ConsumerBatch,
@@ -54,6 +55,8 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
             else:
                 appender.flush()
                 replies.append(execute(state, replace(meta, first_number=position - first), command))
+            if state.cancellations:
+                check_arrivals(state, command, replies[-1], position, appender.flush)
             position += abs(count)
         appender.flush()
         return Replies(tuple(replies))

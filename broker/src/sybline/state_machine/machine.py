@@ -9,11 +9,12 @@ from collections.abc import Callable, Container, Generator
 from functools import partial
 from typing import Any, get_args
 
+from sybline import limits
 from sybline.state_machine import batches, commands, versions
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, lease_sessions, login, permission_admin, restore
 from sybline.state_machine.cancelling.arrivals import check_arrivals
-from sybline.state_machine.cancelling.orphans import bodies_between, decide_claim_cancelled
+from sybline.state_machine.cancelling.orphans import decide_claim_cancelled, list_bodies
 from sybline.state_machine.cancelling.reads import CancellationReads
 from sybline.state_machine.cancelling.rules import decide_cancel_jobs
 from sybline.state_machine.checkpoints import checkpoint
@@ -290,8 +291,8 @@ class StateMachine(
             if first is not None:
                 return first
         reply = batches.append_unbatched(state, meta, command) or _execute(state, meta, command)
-        if state.cancellations:
-            check_arrivals(state, command, reply)
+        if state.cancellations and isinstance(command, commands.Enqueue):
+            check_arrivals(state, command, reply, meta.index * limits.BATCH_MESSAGES_MAX, lambda: None)
         if state.overflowed:
             dead_letters.dead_letter_overflow(state, batches.count_published(command))
         if is_numbered:
@@ -339,7 +340,7 @@ class StateMachine(
         """Return the message ids and stream offsets in a queue whose bodies are in this range of log positions."""
         if number == lost_messages.RESULTS_NUMBER:
             positions = [row.position for row in self._state.results.values_between(*bodies)]
-            cancelled = [(first, first + count) for first, count, _ in bodies_between(self._state, *bodies)]
+            cancelled = [(at, at + count) for each in list_bodies(self._state, *bodies) for at, count, _ in each]
             return MessagesInLog([(each, each + 1) for each in positions] + cancelled, [])
         if (queue := self._state.numbers.get(number)) is None or not queue.total or queue.last_key < bodies[0]:
             return MessagesInLog([], [])

@@ -375,7 +375,7 @@ class State:
     def drop_cancelled_orphans(self, queue: Queue) -> None:
         """Stop keeping the bodies of a queue's cancelled jobs for its workers."""
         if (table := self.cancellations.get(queue.vhost)) is not None:
-            table.orphans.pop(queue.name, None)
+            table.subtract_orphans(table.orphans.pop(queue.name, ()))
 
     def count_copies(self, vhost: int, copies: int) -> None:
         """Note how many more messages the queues of a publish have counted than it had."""

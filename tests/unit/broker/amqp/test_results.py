@@ -10,6 +10,7 @@ from sybline.client.amqp_workers.outages import is_outage
 from sybline.client.amqp_workers.tunnel import CallRejectedError
 from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine import commands as c
+from sybline.state_machine.table_shares import SPARE_BYTES_SETTING
 from sybline.v1.results_pb2 import NewResult
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD
 from tests.support.refusals import refused
@@ -66,6 +67,20 @@ async def test_result_that_is_too_large_names_the_limit_and_is_no_outage(connect
         await to_thread(results.store, NewResult(queue="q", key="a", value=bytes(limits.BODY_BYTES_DEFAULT + excess)))
     assert not is_outage(raised.value)
     assert (await to_thread(results.store, NewResult(queue="q", key="a"))).stored == [True]
+
+
+@pytest.mark.parametrize(("max_bytes", "max_share"), [(5, None), (None, 1)])
+async def test_results_wait_at_the_limits_of_their_own_virtual_host(amqp, max_bytes, max_share) -> None:
+    api, results = amqp.api, [NewResult(queue="q", key=each) for each in "ab"]
+    api.log.apply(c.PutVhost(api.admin, "shop", c.VhostSettings(max_bytes=max_bytes), max_share))
+    api.log.apply(c.AdoptSettings(((SPARE_BYTES_SETTING, "20000"),)))
+    async with api.client() as client:
+        for vhost in ("/", "shop", "/"):
+            await call(client, vhost, "StoreResults", results=results)
+        with refused("RESOURCE_EXHAUSTED", "results of the virtual host"):
+            await call(client, "shop", "StoreResults", results=results)
+        await call(client, "shop", "ForgetResults", keys=["a", "b"])
+        await call(client, "shop", "StoreResults", results=results)
 
 
 async def test_result_of_another_queue_is_withheld_and_a_peek_needs_its_own_permission(amqp, connect) -> None:

@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.service import job_index
 from sybline.v1 import queues_pb2 as pb
 from tests.support.python_client import connect
@@ -95,6 +96,40 @@ async def test_terminate_interrupts_a_handler_and_no_prefetched_or_retried_job_s
         assert (await started.get(), await list_ids(broker)) == ("c", "c")
     running.cancel()
     await asyncio.wait([running])
+
+
+@pytest.mark.parametrize("is_typed", [False, True])
+async def test_terminate_stops_a_job_that_has_run_on_since_its_cancellation(broker, typed, is_typed):
+    events = asyncio.Queue()
+
+    async def handle(_message):
+        events.put_nowait("started")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            events.put_nowait("stopped")
+
+    await send(broker, "a")
+    running = asyncio.create_task(broker.consume("q").run(handle))
+    async with asyncio.timeout(HANG_S):
+        assert (await events.get(), (await broker.cancel_jobs("a")).running) == ("started", 1)
+        if is_typed:
+            assert "Workers are stopping 1 job." in (await typed("jobs cancel --job-id a --terminate --yes"))[1]
+        else:
+            assert (await broker.cancel_jobs("a", terminate=True)).stopped == 1
+        assert await events.get() == "stopped"
+    running.cancel()
+    await asyncio.wait([running])
+
+
+async def test_backlog_of_many_commands_is_cancelled_during_a_memory_alarm(api, broker, typed):
+    async with broker.publisher() as publisher:
+        for number in range(2_000):
+            await publisher.send("q", b"[[7], {}, {}]", {"task": "shop.invoice", "id": str(number)})
+    api.log.short = ResourceAlarm(1, Resource.MEMORY)
+    assert (await broker.cancel_jobs("7")).cancelled == 1
+    assert await typed("jobs cancel --all --yes") == (0, "1,999 jobs cancelled (1,999 in q)")
+    assert (await list_ids(broker), (await broker.get_result("1999")).status) == ("", "cancelled")
 
 
 async def test_terminate_says_why_a_job_may_run_on(broker, typed):

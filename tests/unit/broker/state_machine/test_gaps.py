@@ -11,12 +11,14 @@ from sybline.state_machine.meta import Meta
 from sybline.state_machine.metadata.headers import shared_headers
 from sybline.state_machine.queues.recovered import NAME
 from sybline.state_machine.replies import Done, Enqueued, Moved, Reason
+from sybline.state_machine.results.table import hash_key
 from tests.support import replicas
 from tests.support.checkpoints import PageStore
 from tests.support.command_log import build_log
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas, batch, frame, header_set, reason_of
 from tests.support.schedules import occurrence
+from tests.unit.broker.state_machine.test_results import find, storing
 
 
 class Log(Replicas):
@@ -110,6 +112,19 @@ def test_purge_of_dead_letters_keeps_them_because_the_gap_may_have_redriven_them
     log.apply(c.Purge(log.root, "q-dlq"))
     log.end()
     assert [each.position for each in log.machine.peek(NAME, 0)] == positions[1:]
+
+
+def test_cancellations_and_results_hold_although_the_gap_had_their_permission_or_queue(monkeypatch):
+    log = Log(monkeypatch)
+    ann, (cancelled, other) = log.user("ann"), log.publish("q", 2)
+    log.lose()
+    log.apply(frame(log.root, ("lost", b"job")))
+    jobs = c.FoundJob("q", cancelled, hash_key(0, "a"), True), c.FoundJob("lost", log.index << 20, b"", True)
+    log.apply(c.CancelJobs(ann, jobs, (), False))
+    log.apply(storing(ann, "b"))
+    log.end()
+    assert ([each.position for each in log.machine.peek("q", 0)], log.sizes(NAME)) == ([other], [])
+    assert [find(log, each).rank.name for each in "ab"] == ["CANCELLED", "SUCCEEDED"]
 
 
 def test_stored_retry_replaces_the_kept_attempts_with_its_idempotency_key(monkeypatch):

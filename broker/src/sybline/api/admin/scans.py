@@ -154,6 +154,8 @@ class ScanMethods:
             raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, request.name, ("cancelling",)))
         response, audited = pb.CancelMatchingResponse(), ScanAudit(wanted.describe())
         change = Change(self._cancelling, call, response, terminate=request.terminate, audit=audited)
+        if wanted.job_id and wanted.job_state in ("", RUNNING) and not request.cursor:
+            await change.stop_cancelled([wanted.job_id], request.name)
         with self._scanner.admit():
             async for found in scan.batches_to_purge(wanted, ()):
                 chosen = found[: request.count - response.cancelled] if request.count else found

@@ -57,6 +57,8 @@ class ChangeCommand:
 
     def _list_scans(self, selection: JobSelection, arguments: Namespace) -> Iterator[tuple[str, str, pb.MessageFilter]]:
         states = {RETRY: DUE, RUN_NOW: NOT_DUE}.get(self, ())
+        if arguments.terminate and arguments.job_id:
+            selection.visible = {}  # Even an empty queue may have a cancelled job that still runs.
         for queue, place in selection.list_scans(arguments.state):
             if arguments.state:
                 yield queue.name, place, read_job_filter(arguments, job_state=arguments.state, states=states)
@@ -71,6 +73,9 @@ class ChangeCommand:
     async def preview(self, client: MemberClient, arguments: Namespace) -> str | None:
         """Return the start of the question, or None if no job matches."""
         totals = await self._count(await JobSelection.load(client, arguments), arguments)
+        if arguments.terminate and arguments.job_id and not totals.total():
+            arguments.counted = None
+            return "No job matches, but one with this id that was cancelled earlier would be stopped. "
         return f"{self._describe_count(totals)} " if totals.total() else None
 
     def _describe_count(self, totals: Counter[str]) -> str:
@@ -156,9 +161,7 @@ def _describe_running(total: CancelledJobs, notes: list[str], *, terminate: bool
         if (more := total.running - total.stopped - len(total.not_stopped)) > 0:
             notes.append(f"{format_count(more, 'further job')} may run on.")
         return [f"Workers are stopping {format_count(total.stopped, 'job')}."] if total.stopped else []
-    text = (
-        "Those that have started run on until they end, but will not start again; --terminate would have stopped them."
-    )
+    text = "Those that have started run on, but will not start again; --job-id with --terminate stops one."
     return [f"Workers have {total.running:,} of them. {text}"] if total.running else []
 
 

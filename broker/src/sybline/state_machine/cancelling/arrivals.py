@@ -1,19 +1,18 @@
 """Cancels the retries and links that are published after their job was cancelled, and tells them from new jobs.
 
-It runs after a publish has been stored, and only in a virtual host that has rows.
+It runs after each publish, so that a cancelled retry cannot make the next job of its batch a duplicate.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-from sybline import limits
 from sybline.state_machine.cancelling import identity, rows, rules
 from sybline.state_machine.cancelling.orphans import add_orphans
 from sybline.state_machine.cancelling.tables import Cancellation, Cancellations, CancelledArrival
-from sybline.state_machine.commands import AnyCommand, Enqueue, EnqueueBatch, EnqueueFrame, uniform_size_runs
+from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
 from sybline.state_machine.metadata.routing import RoutingMetadataIndex
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.replies import AnyReply, Rejected, Replies
+from sybline.state_machine.replies import AnyReply, Rejected
 from sybline.state_machine.results.table import hash_owner
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import account_of
@@ -22,21 +21,12 @@ from sybline.state_machine.vhosts.vhost import Vhost
 type _Message = tuple[memoryview, bytes, str]  # Its body, its headers and its group.
 
 
-def check_arrivals(state: State, command: AnyCommand, reply: AnyReply) -> None:
-    """Compare the messages of the current entry with the rows."""
-    if isinstance(command, EnqueueBatch) and isinstance(reply, Replies):
-        outcomes = list(zip(command.commands, reply.replies, strict=True))
-    elif isinstance(command, Enqueue):
-        outcomes = [(command, reply)]
-    else:
-        return
-    first = state.index * limits.BATCH_MESSAGES_MAX
-    for publish, outcome in outcomes:
-        has_jobs = isinstance(publish, EnqueueFrame) or type(publish) is Enqueue  # Others store records or results.
-        if has_jobs and not isinstance(outcome, Rejected) and (table := state.cancellations.get(publish.caller.vhost)):
-            for position, message in enumerate(_list_messages(publish), first):
-                _check_message(state, state.vhost_of(publish.caller), table, position, message)
-        first += sum([run.count for run in publish.runs])
+def check_arrivals(state: State, publish: Enqueue, reply: AnyReply, first: int, flush: Callable[[], object]) -> None:
+    """Compare the messages from the position `first` on with the rows. After `flush`, their queues have them."""
+    has_jobs = isinstance(publish, EnqueueFrame) or type(publish) is Enqueue  # Others store records or results.
+    if has_jobs and not isinstance(reply, Rejected) and state.cancellations.get(publish.caller.vhost):
+        for position, message in enumerate(_list_messages(publish), first):
+            _check_message(state, state.vhost_of(publish.caller), position, message, flush)
 
 
 def _list_messages(publish: Enqueue) -> Iterator[_Message]:
@@ -51,11 +41,12 @@ def _list_messages(publish: Enqueue) -> Iterator[_Message]:
         number += run.count
 
 
-def _check_message(state: State, vhost: Vhost, table: Cancellations, position: int, message: _Message) -> None:
-    body, headers, group = message
+def _check_message(state: State, vhost: Vhost, position: int, message: _Message, flush: Callable[[], object]) -> None:
+    (body, headers, group), table = message, state.cancellations[vhost.number]
     job, origin = identity.read_identity(vhost.number, body, headers), identity.read_origin(headers)
-    if origin is not None:
-        rows.note_lineage(state, table, origin, position)
+    if origin is not None:  # It carries its origin on, so the guards after that must outlast it.
+        day = state.now_ms // rows.ROW_KEPT_MS
+        table.lineages[day] = min(origin, table.lineages.get(day, (origin, 0))[0]), position
     named = [
         each
         for each in job.digests
@@ -63,6 +54,7 @@ def _check_message(state: State, vhost: Vhost, table: Cancellations, position: i
     ]
     if not named:
         return
+    flush()
     is_retry = identity.is_retry(body, headers)
     for queue in [each for each in vhost.queues.values() if each.last_key >= position and _has_stored(each, position)]:
         home = rules.find_home(state, queue, position)
@@ -71,9 +63,8 @@ def _check_message(state: State, vhost: Vhost, table: Cancellations, position: i
             continue
         # The window of a retry's unique key may belong to the job that has replaced it.
         stored, by = rules.remove_message(state, queue, position, ends_windows=not is_retry), account_of(row.user)
-        rules.on_removed(state, queue)
         if job.has_framework and body:
-            add_orphans(state, table, home.name, (stored,), by)
+            add_orphans(state, vhost, home.name, (stored,), by)
         if not (is_retry and row.queue):  # Otherwise the history has the job already.
             state.cancelled_arrivals.append(CancelledArrival(home.key, body, headers, group, by))
 

@@ -1,21 +1,21 @@
 """Keeps the bodies of cancelled jobs until a worker has stored their results and failed their chords (N-13)."""
 
 from collections.abc import Iterable, Iterator
-from heapq import merge
+from itertools import product
 from operator import itemgetter
 from typing import Final, NamedTuple
 
 from sybline.state_machine.cancelling.rows import due_after
-from sybline.state_machine.cancelling.tables import Cancellations
 from sybline.state_machine.commands import ClaimCancelled
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.metadata.sizes import OWN_SIZES
+from sybline.state_machine.metadata.sizes import OWN_SIZES, average_size
 from sybline.state_machine.queues.leases.consumed_queue import find_consumed_queue
 from sybline.state_machine.queues.orphans import CLAIM_MS, CLAIMS_MAX
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.key_table import DueTimeTable
 from sybline.state_machine.replies import AnyReply, Moved, Rejected
 from sybline.state_machine.state import State
+from sybline.state_machine.vhosts.vhost import Vhost
 from sybline.util.ranges import Range
 
 CANCELLED_KEPT_MS: Final = 7 * 86_400_000  # Workers without our package claim none.
@@ -30,8 +30,11 @@ class CancelledOrphan(NamedTuple):
     by: str
 
 
-def add_orphans(state: State, table: Cancellations, queue: str, bodies: Iterable[tuple[int, int]], by: str) -> None:
+def add_orphans(state: State, vhost: Vhost, queue: str, bodies: Iterable[tuple[int, int]], by: str) -> None:
     """Keep bodies, given by position and size. Neighbours share a row, so a backlog takes less memory than before."""
+    table, most = state.cancellations[vhost.number], vhost.settings.max_bytes
+    if most is not None and table.orphan_bytes >= most:  # No worker claims them, and they must not fill the disk.
+        return
     orphans, runs = table.ensure_orphans(queue), list[list[int]]()
     for position, size_bytes in sorted(dict(bodies).items()):
         if orphans.at(position) is not None:  # Another queue had a copy.
@@ -43,6 +46,7 @@ def add_orphans(state: State, table: Cancellations, queue: str, bodies: Iterable
     due_ms, canceller = due_after(state, CANCELLED_KEPT_MS), table.cancellers.setdefault(by, len(table.cancellers))
     for position, count, total in runs:
         orphans.put(position, count, due_ms, total // count | OWN_SIZES, 0, 0, canceller)
+        table.orphan_bytes += total // count * count
 
 
 def orphans_of(state: State, queue: Queue) -> DueTimeTable | None:
@@ -51,23 +55,19 @@ def orphans_of(state: State, queue: Queue) -> DueTimeTable | None:
     return None if table is None else table.orphans.get(queue.name)
 
 
-def _list_tables(state: State) -> list[DueTimeTable]:
-    return [each for table in state.cancellations.values() for each in table.orphans.values()]
-
-
-def bodies_between(state: State, start: int, end: int) -> Iterator[tuple[int, int, int]]:
-    """Yield the position, the count and the size of the bodies of all orphans in [start, end), in order."""
-    return merge(*(map(itemgetter(0, 1, 3), each.between(start, end)) for each in _list_tables(state)))
+def list_bodies(state: State, start: int, end: int) -> Iterator[Iterator[tuple[int, int, int]]]:
+    """Yield for each queue the position, the count and the size of its orphans' bodies in [start, end), in order."""
+    for table in state.cancellations.values():
+        yield from (map(itemgetter(0, 1, 3), each.between(start, end)) for each in table.orphans.values())
 
 
 def discard_lost(state: State, bodies: Iterable[Range]) -> int:
     """Forget the orphans whose bodies no member has, and return how many there were."""
     lost = 0
-    for table in _list_tables(state):
-        lost += table.messages
-        for each in bodies:
-            table.remove(*each)
-        lost -= table.messages
+    for table in state.cancellations.values():
+        for orphans, each in product(table.orphans.values(), bodies):
+            lost += table.subtract_orphans(orphans.between(*each))
+            orphans.remove(*each)
     return lost
 
 
@@ -103,6 +103,8 @@ def decide_claim_cancelled(state: State, meta: Meta, command: ClaimCancelled) ->
             orphans.remove(position, position + 1)
             if command.step != "done" and claims + added <= CLAIMS_MAX:
                 orphans.put(position, 1, due_ms, size_bytes, state.now_ms + wait_ms, claims + added, canceller)
+            else:
+                state.cancellations[queue.vhost].orphan_bytes -= average_size(size_bytes)
         return Moved(len(rows))
 
     return change

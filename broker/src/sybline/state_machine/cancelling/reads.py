@@ -7,11 +7,10 @@ from typing import Final
 
 from sybline import limits
 from sybline.state_machine.cancelling import orphans, rules
-from sybline.state_machine.cancelling.tables import CancelledArrival, CancelledLeases
+from sybline.state_machine.cancelling.tables import Cancellation, CancelledArrival, CancelledLeases
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.metadata.unique_rules import UniqueRule
 from sybline.state_machine.queues import waiting_jobs
-from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import QueueKey
 
@@ -33,6 +32,11 @@ class CancellationReads:
         """Likewise."""
         return self._state.cancelled_arrivals
 
+    def list_cancelled_runs(self, vhost: int, digest: bytes) -> list[Cancellation]:
+        """Return the rows of a job that was cancelled without being stopped."""
+        table = self._state.cancellations.get(vhost)
+        return [] if table is None else [each for each in table.find(digest) if each.holder]
+
     def list_grown_queues(self, vhost: int, ends: dict[int, int]) -> list[QueueKey]:
         """Return the queues that may have messages from the sort key on that `ends` has for their number."""
         queues = self._state.vhosts[vhost].queues.values() if vhost in self._state.vhosts else ()
@@ -44,8 +48,7 @@ class CancellationReads:
 
     def list_waiting_with_key(self, queue: QueueKey, digest: bytes) -> Iterator[int]:
         """Yield the ids of the newest waiting messages with a unique key, or none if the queue is unknown."""
-        found: Queue | None = self._state.queues.get(queue)
-        if found is not None:
+        if (found := self._state.queues.get(queue)) is not None:
             waiting = waiting_jobs.find_waiting(found, UniqueRule(digest, is_listed=True))
             yield from (found.moves.message_id_of(each.key) for each in waiting)
 

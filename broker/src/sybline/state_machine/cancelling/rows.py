@@ -43,12 +43,22 @@ def find_for_result(
         for row in table.find(hashed):
             if ended_at < row.position and not row.is_unstarted:
                 continue
+            vhost, place = state.vhosts[number], queue or row.queue
+            if place and may_read(place) and covers(state, vhost, row, place):
+                return row._replace(queue=place)
             # If nothing says where the job is, its canceller must be able to use every queue that the reader can.
-            vhost = state.vhosts[number]
-            places = list(filter(may_read, (queue or row.queue,) if queue or row.queue else vhost.queues))
-            if places and all(covers(state, vhost, row, each) for each in places):
-                return row._replace(queue=places[0])
+            if not (place or any(map(may_read, _list_uncovered(state, vhost, row)))):
+                return next((row._replace(queue=each) for each in vhost.queues if may_read(each)), None)
     return None
+
+
+def _list_uncovered(state: State, vhost: Vhost, row: Cancellation) -> list[str]:
+    """A call may ask for a thousand such rows, so this is cached."""
+    key = Cancellation, vhost.number, row.user, row.is_unrestricted
+    if not isinstance(names := state.permitted.get(key), list):
+        names = [each for each in vhost.queues if not covers(state, vhost, row, each)]
+        state.cache_permission_check(key, names)
+    return names
 
 
 def blocks_result(state: State, vhost: int, write: ResultWrite, *, is_failure: bool) -> bool:
@@ -60,12 +70,6 @@ def blocks_result(state: State, vhost: int, write: ResultWrite, *, is_failure: b
     return any(write.origin < row.position and covers(state, state.vhosts[vhost], row, write.queue) for row in found)
 
 
-def note_lineage(state: State, table: Cancellations, origin: int, position: int) -> None:
-    """Note that a continuation carries its origin on, so that the guards after that outlast it."""
-    day = state.now_ms // ROW_KEPT_MS
-    table.lineages[day] = min(origin, table.lineages.get(day, (END, 0))[0]), position
-
-
 def expire(state: State) -> None:
     """Forget the orphans and the rows that are due, except the guards that an older job may still need."""
     for number, table in list(state.cancellations.items()):
@@ -75,7 +79,7 @@ def expire(state: State) -> None:
         elif table.next_due_ms() <= state.now_ms:
             _expire_rows(state, vhost, table)
             for orphans in table.orphans.values():
-                orphans.take_due(state.now_ms, _EXPIRIES_PER_TICK_MAX)
+                table.subtract_orphans(orphans.take_due(state.now_ms, _EXPIRIES_PER_TICK_MAX))
             table.orphans = {name: each for name, each in table.orphans.items() if each.messages}
             if not table.orphans:
                 table.cancellers = {}

@@ -9,9 +9,9 @@ from sybline.state_machine import table_shares
 from sybline.state_machine.cancelling import rows
 from sybline.state_machine.cancelling.orphans import add_orphans
 from sybline.state_machine.cancelling.tables import Cancellation, Cancellations, CancelledLeases
-from sybline.state_machine.commands import CancelJobs, FoundJob, PositionRange
+from sybline.state_machine.commands import Caller, CancelJobs, FoundJob, PositionRange
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.permissions.access import decide
+from sybline.state_machine.permissions.access import decide, decide_again
 from sybline.state_machine.permissions.actions import ANY
 from sybline.state_machine.permissions.cancelling import CancelAnyJob, CancelJob
 from sybline.state_machine.permissions.sources import find_dramatiq_source
@@ -19,7 +19,6 @@ from sybline.state_machine.queues import peeking, removal
 from sybline.state_machine.queues.dead_lettering import dead_letter_routes, dead_letters
 from sybline.state_machine.queues.dead_lettering.deaths import BY_CONSUMER
 from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.queues.structures.ranges import MessageRange
 from sybline.state_machine.replies import AnyReply, JobsCancelled, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts import shares
@@ -31,7 +30,7 @@ _ROWS: Final = shares.SharedLimit(
     lambda state: sum([each.cost for each in state.cancellations.values()]),
     table_shares.CANCELLATIONS,
 )
-type _Kind = tuple[str, bool, bool]  # `queue`, `is_guard` and `is_unstarted` of a `Cancellation`.
+type _Kind = tuple[str, bool, bool, int, bytes]  # `queue`, `is_guard`, `is_unstarted` and the lease of a row.
 
 
 class _Target(NamedTuple):
@@ -44,6 +43,7 @@ class _Target(NamedTuple):
     home: str
     was_delivered: bool
     has_failed: bool
+    holder: bytes
 
 
 def find_home(state: State, queue: Queue, key: int) -> Queue:
@@ -60,15 +60,10 @@ def _has_failed(queue: Queue, key: int) -> bool:
     return keeps_failures and info is not None and info.reason in BY_CONSUMER
 
 
-def _span_at(queue: Queue, key: int) -> MessageRange:
+def remove_message(state: State, queue: Queue, key: int, *, ends_windows: bool) -> tuple[int, int]:
+    """Remove a message, and return the position and the size of its body."""
     span = next(queue.ranges(key, key + 1))
     span.key, span.count = key, 1
-    return span
-
-
-def remove_message(state: State, queue: Queue, key: int, *, ends_windows: bool) -> tuple[int, int]:
-    """Remove a message, and return the position and the size of its body. Call `on_removed` after the last one."""
-    span = _span_at(queue, key)
     body = queue.moves.body_position(key), queue.body_bytes(key, 1, span.size_bytes)
     if ends_windows and queue.unique is not None:
         for _, digest, _ in list(queue.unique.of_messages.between(key, key + 1)):
@@ -76,13 +71,6 @@ def remove_message(state: State, queue: Queue, key: int, *, ends_windows: bool) 
     removal.detach_in_any_state(state, queue, span)
     removal.remove(state, queue, span, removal.CANCELLED)
     return body
-
-
-def on_removed(state: State, queue: Queue) -> None:
-    """Move the dead letters that the removed messages have held back."""
-    if queue.parked.messages:
-        dead_letters.retry_parked(state, queue)
-    dead_letters.on_space_freed(state, queue)
 
 
 def _find_targets(state: State, command: CancelJobs) -> list[_Target] | Rejected:
@@ -93,27 +81,34 @@ def _find_targets(state: State, command: CancelJobs) -> list[_Target] | Rejected
             continue
         for span in peeking.messages_at(queue, (PositionRange(job.position, 1),)):
             names = find_home(state, queue, span.key).name, queue.name
-            if names not in permitted and (rejected := decide(state, command.caller, CancelJob(*names))):
+            if names not in permitted and (rejected := decide_again(state, command.caller, CancelJob(*names))):
                 return rejected
             permitted.add(names)
-            past = span.acquired_count > 0, _has_failed(queue, span.key)
+            past = (
+                span.acquired_count > 0,
+                _has_failed(queue, span.key),
+                span.holder if queue.leased.at(span.key) else b"",
+            )
             targets.setdefault((queue, span.key), _Target(number, job, queue, span.key, names[0], *past))
     return list(targets.values())
 
 
 def decide_cancel_jobs(state: State, meta: Meta, command: CancelJobs) -> Decision:
     """Handle CancelJobs. A message that has left its queue since the search is not among those of the reply."""
-    if (rejected := decide(state, command.caller, CancelAnyJob())) is not None:
+    if (rejected := decide_again(state, command.caller, CancelAnyJob())) is not None:
         return rejected
     if isinstance(targets := _find_targets(state, command), Rejected):
         return targets
     digests: defaultdict[_Kind, list[bytes]] = defaultdict(list)
-    for each in targets:
-        if each.job.digest:
-            digests[each.home, each.was_delivered, not (each.was_delivered or each.has_failed)].append(each.job.digest)
+    # A lease takes a row of details for itself, so it is noted only while there is room to spare.
+    notes_leases = not command.terminate and _has_spare_rows(state, command.caller, 3 * len(targets))
+    for _, job, _, _, home, was_delivered, has_failed, holder in targets:
+        lease = (job.position, holder) if holder and notes_leases and home == job.queue else (0, b"")
+        if job.digest:
+            digests[home, was_delivered, not (was_delivered or has_failed), *lease].append(job.digest)
     found = {each.job.digest for each in targets}
-    digests["", True, False] += [each for each in dict.fromkeys(command.digests) if each not in found]
-    guards = sum([len(each) for (_, is_guard, _), each in digests.items() if is_guard])
+    digests["", True, False, 0, b""] += [each for each in dict.fromkeys(command.digests) if each not in found]
+    guards = sum([len(each) for (_, is_guard, *_), each in digests.items() if is_guard])
     if guards and (rejected := _ROWS.check(state, command.caller, guards)) is not None:
         return rejected
 
@@ -122,38 +117,49 @@ def decide_cancel_jobs(state: State, meta: Meta, command: CancelJobs) -> Decisio
         for digest in (*found, *command.digests):
             state.note_result_change(digest)
         _add_rows(state, table, command, digests)
-        return _remove_targets(state, table, command, targets)
+        return _remove_targets(state, command, targets)
 
     return change
 
 
-def _add_rows(state: State, table: Cancellations, command: CancelJobs, digests: dict[_Kind, list[bytes]]) -> None:
+def _has_spare_rows(state: State, caller: Caller, added: int) -> bool:
     """Rows that guard nothing take at most half of the table, so that a backlog can always be cancelled."""
+    return _ROWS.check(state, caller, _ROWS.used(state, state.vhost_of(caller)) + 2 * added) is None
+
+
+def _add_rows(state: State, table: Cancellations, command: CancelJobs, digests: dict[_Kind, list[bytes]]) -> None:
     caller, due_ms = command.caller, rows.due_after(state, rows.ROW_KEPT_MS)
     is_unrestricted = decide(state, caller, CancelJob(ANY)) is None
-    for (home, is_guard, is_unstarted), each in digests.items():
-        if is_guard or _ROWS.check(state, caller, table.cost + 2 * len(each)) is None:
-            flags = is_guard, is_unstarted, is_unrestricted
-            table.add(each, Cancellation(state.first_free_key, state.now_ms, caller.user, home, *flags), due_ms)
+    for (home, is_guard, is_unstarted, message_id, holder), each in digests.items():
+        if is_guard or _has_spare_rows(state, caller, len(each)):
+            fields = home, is_guard, is_unstarted, is_unrestricted, message_id, holder
+            table.add(each, Cancellation(state.first_free_key, state.now_ms, caller.user, *fields), due_ms)
 
 
-def _remove_targets(state: State, table: Cancellations, command: CancelJobs, targets: list[_Target]) -> JobsCancelled:
-    by, holders = command.caller.account, list[tuple[int, bytes]]()
+def _remove_targets(state: State, command: CancelJobs, targets: list[_Target]) -> JobsCancelled:
+    by, vhost = command.caller.account, state.vhost_of(command.caller)
     bodies: defaultdict[tuple[str, str], list[tuple[int, int]]] = defaultdict(list)
-    leases: defaultdict[tuple[Queue, bytes], list[int]] = defaultdict(list)
-    for number, job, queue, key, home, _, has_failed in targets:
-        if (leased := queue.leased.at(key)) is not None:
-            holders.append((number, leased.holder))
-            leases[queue, leased.holder].append(job.position)
+    for _, job, queue, key, home, _, has_failed, holder in targets:
         body = remove_message(state, queue, key, ends_windows=not has_failed)
         if job.has_framework and body[1] and not has_failed:
-            bodies[home, by if leased is None else by + HELD_SUFFIX].append(body)
+            bodies[home, by + HELD_SUFFIX if holder else by].append(body)
     for (home, canceller), each in bodies.items():
-        add_orphans(state, table, home, each, canceller)
-    for (queue, holder), ids in leases.items():
-        session = state.sessions.get(holder)
-        connection = b"" if session is None else session.parent
-        state.cancelled_leases.append(CancelledLeases(queue.key, holder, connection, ids, by, command.terminate))
+        add_orphans(state, vhost, home, each, canceller)
     for queue in dict.fromkeys(each.queue for each in targets):
-        on_removed(state, queue)
+        if queue.parked.messages:  # The removed messages may have held dead letters back.
+            dead_letters.retry_parked(state, queue)
+        dead_letters.on_space_freed(state, queue)
+    holders = [(each.number, each.holder) for each in targets if each.holder]
+    holders += [(at, job.holder) for at, job in enumerate(command.jobs) if job.holder and job.queue in vhost.queues]
+    _notify(state, command, holders)
     return JobsCancelled(tuple(each.number for each in targets), tuple(holders))
+
+
+def _notify(state: State, command: CancelJobs, holders: list[tuple[int, bytes]]) -> None:
+    caller, leases = command.caller, defaultdict[tuple[str, bytes], list[int]](list)
+    for number, holder in holders:
+        leases[command.jobs[number].queue, holder].append(command.jobs[number].position)
+    for (name, holder), ids in leases.items():
+        connection = b"" if (session := state.sessions.get(holder)) is None else session.parent
+        notice = CancelledLeases(caller.queue_key(name), holder, connection, ids, caller.account, command.terminate)
+        state.cancelled_leases.append(notice)

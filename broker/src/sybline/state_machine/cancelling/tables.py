@@ -1,12 +1,13 @@
 """What a virtual host remembers of its cancelled jobs. Times are in log time."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.checkpoints.rows import Expand
+from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.queues.structures.digest_table import INDEXED, DigestTable
-from sybline.state_machine.queues.structures.key_table import OBJECTS, DueTimeTable
+from sybline.state_machine.queues.structures.key_table import OBJECTS, DueTimeTable, Row
 from sybline.state_machine.versions import Stored
 from sybline.state_machine.vhosts.names import QueueKey
 from sybline.util.binary import KEYS, NUMBERS
@@ -24,6 +25,8 @@ class Cancellation(NamedTuple):
     is_guard: bool  # A continuation may still arrive. Other rows only serve results and pages.
     is_unstarted: bool  # The job was waiting, so an earlier result of its id is that of another job.
     is_unrestricted: bool  # Its user had no limit on queues. This counts once that user is gone.
+    message_id: int  # With `holder`, the lease of a job that runs on and can still be stopped. Otherwise 0.
+    holder: bytes
 
 
 class CancelledLeases(NamedTuple):
@@ -58,21 +61,26 @@ class CancellationPages(Stored, frozen=True):
     cancellers: tuple[str, ...]
 
 
+def _count_bytes(orphans: Iterable[Row]) -> int:
+    return sum([row[1] * average_size(row[3]) for row in orphans])
+
+
 class Cancellations:
     """The rows and the orphans of one virtual host."""
 
-    __slots__ = ("_owner", "cancellers", "details", "digests", "lineages", "orphans")
+    __slots__ = ("_owner", "cancellers", "details", "digests", "lineages", "orphan_bytes", "orphans")
 
     def __init__(self) -> None:
         self._owner = Paged()  # The root references the pages, and is always written.
         self.digests = DigestTable(self._owner)  # By position. A row is indexed until a new job has its id or stamp.
         # By position: when to check whether the rows are still needed, and the other fields of `Cancellation`.
-        self.details = DueTimeTable(self._owner, KEYS + OBJECTS + OBJECTS + 3 * _FLAG)
+        self.details = DueTimeTable(self._owner, KEYS + OBJECTS + OBJECTS + 3 * _FLAG + KEYS + OBJECTS)
         # By day: the lowest origin and the highest position of the continuations that have arrived.
         self.lineages: dict[int, tuple[int, int]] = {}
         # By queue and the position of the body: the expiry, the size, the end of the claim, the claims, the canceller.
         self.orphans: dict[str, DueTimeTable] = {}
         self.cancellers: dict[str, int] = {}  # Their numbers in `orphans`.
+        self.orphan_bytes = 0  # Derived.
 
     def __len__(self) -> int:
         return self.details.messages
@@ -103,6 +111,11 @@ class Cancellations:
             self.orphans[queue] = DueTimeTable(self._owner, NUMBERS + KEYS + _FLAG + NUMBERS)
         return self.orphans[queue]
 
+    def subtract_orphans(self, rows: Iterable[Row]) -> int:
+        """Stop counting the bytes of rows that leave `orphans`, and return the number of their jobs."""
+        self.orphan_bytes -= _count_bytes(rows := list(rows))
+        return sum([row[1] for row in rows])
+
     def next_due_ms(self) -> int:
         """Return when a tick has work. That is at once if it can drop an empty table."""
         tables = [*self.orphans.values(), *([self.details] if self else [])]
@@ -125,6 +138,7 @@ class Cancellations:
         loaded.cancellers = {name: number for number, name in enumerate(saved.cancellers)}
         for name, pages in saved.orphans:
             loaded.ensure_orphans(name).load_pages(pages, reader)
+        loaded.orphan_bytes = sum(map(_count_bytes, loaded.orphans.values()))
         return loaded
 
     def dump(self, expand: Expand) -> tuple[object, ...]:
@@ -135,5 +149,6 @@ class Cancellations:
     def check_invariants(self) -> None:
         """Raise AssertionError if the tables differ."""
         self.digests.check_invariants()
+        assert self.orphan_bytes == sum(map(_count_bytes, self.orphans.values()))
         positions = [position for key, count, *_ in self.details for position in range(key, key + count)]
         assert positions == [row[0] for row in self.digests.dump()]

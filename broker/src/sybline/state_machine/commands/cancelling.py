@@ -1,6 +1,6 @@
 """Commands that cancel jobs. Their msgpack tags are 230 and 231."""
 
-from typing import Literal, TypeAlias
+from typing import ClassVar, Literal, TypeAlias
 
 from sybline.state_machine.commands.base import Caller, Command
 from sybline.state_machine.versions import CANCELLED_JOBS, Stored
@@ -13,6 +13,8 @@ class FoundJob(Stored, frozen=True):
     position: int  # Its message id.
     digest: bytes  # Of its job's id, or empty if it has none.
     has_framework: bool  # Its workers may have a result to store, and a chord to fail.
+    holder: bytes = b""  # Of a job that was cancelled before, and is only to be stopped.
+    fields_since: ClassVar = {"holder": CANCELLED_JOBS}
 
 
 class CancelJobs(Command, frozen=True, tag=230):

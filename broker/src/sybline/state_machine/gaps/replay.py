@@ -25,7 +25,7 @@ from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.leases import lease_expiry
 from sybline.state_machine.queues.queue import Queue
 from sybline.state_machine.queues.structures.moves import COPY
-from sybline.state_machine.replies import AnyReply, Done, Moved, Reason, Rejected
+from sybline.state_machine.replies import AnyReply, Done, Reason, Rejected
 from sybline.state_machine.settings import cluster
 from sybline.state_machine.state import State
 
@@ -77,9 +77,8 @@ def execute(state: State, meta: Meta, command: AnyCommand, execute_as_usual: Exe
     if (changed := _without_shifted_parts(state, command)) is None:
         return Done(changed=False)
     restore_caller(state, changed)
-    if isinstance(changed, commands.Enqueue) and not isinstance(
-        changed, commands.RecordJobRuns | commands.StoreResults
-    ):
+    is_record = isinstance(changed, commands.RecordJobRuns | commands.StoreResults)
+    if isinstance(changed, commands.Enqueue) and not is_record:
         return publishes.replay_publish(state, meta, changed, lambda: execute_as_usual(state, meta, changed))
     bindings = _delete_stand_in(state, changed) if isinstance(changed, commands.DeclareQueue) else []
     reply = execute_as_usual(state, meta, changed)
@@ -87,14 +86,20 @@ def execute(state: State, meta: Meta, command: AnyCommand, execute_as_usual: Exe
         execute(state, meta, each, execute_as_usual)
     if isinstance(changed, commands.Ack):
         _finish_ack(state, changed, reply)
-    elif isinstance(changed, commands.Purge) and isinstance(reply, Moved):
-        for named in changed.positions:
-            publishes.drop_kept(state, state.vhost_of(changed.caller), named, changed.queue)
+    elif isinstance(changed, commands.Purge | commands.CancelJobs) and not isinstance(reply, Rejected):
+        for named, queue in _list_named(changed):
+            publishes.drop_kept(state, state.vhost_of(changed.caller), named, queue)
     elif isinstance(changed, commands.Bind | commands.AddBinding) and (name := _read_unknown_queue(reply)):
         # Without a stand-in, nothing would reject or keep its copy of a publish that also reaches other queues.
         recovered.create_queue(state, state.vhost_of(changed.caller), name)
         return execute_as_usual(state, meta, changed)
     return reply
+
+
+def _list_named(command: commands.Purge | commands.CancelJobs) -> list[tuple[commands.PositionRange, str]]:
+    if isinstance(command, commands.Purge):
+        return [(each, command.queue) for each in command.positions]
+    return [(commands.PositionRange(each.position, 1), each.queue) for each in command.jobs]
 
 
 def restore_caller(state: State, command: AnyCommand) -> None:

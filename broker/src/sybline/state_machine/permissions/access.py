@@ -47,6 +47,12 @@ def decide(state: State, identity: Caller | tuple[User | None, Vhost], operation
     return operation.check(Subject(state, user, vhost, user.grants[vhost.number]))
 
 
+def decide_again(state: State, caller: Caller, operation: GuardedOperation) -> Verdict:
+    """Like `decide`, for what the proposer has checked too. A gap in the log may have had the permission (C-12)."""
+    is_replayed = state.gaps.replayed_term and caller.vhost in state.vhosts and not state.vhost_of(caller).is_deleted
+    return None if is_replayed else decide(state, caller, operation)
+
+
 def authorise(state: State, caller: Caller, action: Action, names: Sequence[str]) -> Verdict:
     """Return None if the caller may perform `action` on the named resources, else the rejection."""
     return decide(state, caller, PerformAction(action, names))

@@ -89,7 +89,8 @@ def live_bodies(state: State, start: int, end: int, runs_max: int) -> LiveRuns:
             _scan_queue(queue, start, found)
     values = islice(state.results.values_between(start, found.end), found.runs_max + 1)
     found.add([(each.position, 1, each.size_bytes) for each in values])
-    found.add(list(islice(orphans.bodies_between(state, start, found.end), found.runs_max + 1)))
+    for bodies in orphans.list_bodies(state, start, found.end):  # Many queues may have the same one.
+        found.add(list(islice(bodies, found.runs_max + 1)))
     streams = [
         (each.history, list(each.history.overlapping(start, end))) for each in queues if each.history is not None
     ]
@@ -114,7 +115,7 @@ def needs_body(state: State, start: int, end: int) -> bool:
                 _merge_streams([(queue.history, segments)], start, found)
             if found.parts:
                 return True
-    return any(state.results.values_between(start, end)) or any(orphans.bodies_between(state, start, end))
+    return any(state.results.values_between(start, end)) or any(map(any, orphans.list_bodies(state, start, end)))
 
 
 def _scan_queue(queue: Queue, start: int, found: _LiveRunCollector) -> None:

@@ -64,10 +64,8 @@ def decide_discard_lost(state: State, _meta: Meta, command: DiscardLost) -> Deci
     """Handle one batch of `sybline lost-messages --discard`."""
     if (rejected := authorise(state, command.caller, Action.MANAGE_CLUSTER, ())) is not None:
         return rejected
-    if command.number == RESULTS_NUMBER and any(any(orphans.bodies_between(state, *each)) for each in command.bodies):
-        return lambda: Moved(orphans.discard_lost(state, command.bodies))
-    if command.number == RESULTS_NUMBER and state.results:
-        return partial(results.discard_lost, state, command.bodies)
+    if command.number == RESULTS_NUMBER:
+        return lambda: Moved(orphans.discard_lost(state, command.bodies) + results.discard_lost(state, command.bodies))
     if (queue := state.numbers.get(command.number)) is None:
         return Moved(0)
     return partial(_discard, state, queue, command)

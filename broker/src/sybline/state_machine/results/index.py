@@ -44,9 +44,6 @@ class RowIndex:
         self._shards: dict[int, memoryview] = {}
         self._counts: dict[int, int] = {}
 
-    def __len__(self) -> int:
-        return sum(self._counts.values())
-
     def find(self, prefix: bytes) -> list[tuple[int, int]]:
         """Return the slots and places of the rows that may have this prefix, in order."""
         tag = hash(prefix) & _TAG_MASK

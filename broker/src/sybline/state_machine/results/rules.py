@@ -2,15 +2,15 @@
 
 from collections.abc import Callable
 from enum import IntEnum
-from functools import cache, partial
+from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.state_machine.cancelling import rows as cancellations
-from sybline.state_machine.commands import Caller, ForgetResults, ResultWrite, StoreResults
+from sybline.state_machine.commands import ForgetResults, ResultWrite, StoreResults
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.permissions.access import authenticate, decide
+from sybline.state_machine.permissions.access import authenticate, decide, decide_again
 from sybline.state_machine.permissions.messages import UseJobs
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.replies import AnyReply, Moved, ResultsStored
@@ -20,6 +20,7 @@ from sybline.state_machine.vhosts.names import account_of
 from sybline.util.ranges import Range, join_ranges
 
 _COUNT_MAX: Final = (1 << 31) - 1
+_ROW_BYTES: Final = 100
 
 
 class Rank(IntEnum):
@@ -60,11 +61,9 @@ def _may_replace(earlier: Row, origin: int, rank: int, *, keeps_first: bool = Fa
 
 def find_result(state: State, hashed: bytes, may_read: Callable[[str], bool], now_ms: int) -> FoundResult | None:
     """Return the result of a key at a log time. If several readable queues have one, they compete as stores do."""
-    table, best = state.results, None
+    table, best, timer_ms = state.results, None, now_ms + state.calendar.timer_offset_ms
     for row in table.find(hashed):
-        is_visible = _is_kept(state, row, now_ms + state.calendar.timer_offset_ms) and may_read(
-            table.owners[row.owner][1]
-        )
+        is_visible = _is_kept(state, row, timer_ms) and may_read(table.owners[row.owner][1])
         if is_visible and (best is None or _may_replace(best, row.number, row.rank)):
             best = row
     queue = "" if best is None else table.owners[best.owner][1]
@@ -85,10 +84,8 @@ def decide_store_results(state: State, meta: Meta, command: StoreResults) -> Dec
         raise ValueError("each result must be one message")
     if not all(map(_is_valid, command.results)):
         raise ValueError("a result is malformed")
-    # A gap in the log may have had the permission, which the proposer has checked too.
-    is_replayed = state.gaps.replayed_term and _has_vhost(state, command.caller.vhost)
-    for queue in () if is_replayed else dict.fromkeys(each.queue for each in command.results):
-        if (rejected := decide(state, command.caller, UseJobs(queue))) is not None:
+    for queue in dict.fromkeys(each.queue for each in command.results):
+        if (rejected := decide_again(state, command.caller, UseJobs(queue))) is not None:
             return rejected
 
     def change() -> AnyReply:
@@ -118,10 +115,9 @@ def _store(state: State, vhost: int, write: ResultWrite, position: int, size: in
     table, owner, expires_ms = state.results, hash_owner((vhost, write.queue)), state.timer_ms + write.ttl_ms
     earlier = _find_kept(state, write.hashed, owner)
     origin = min(write.origin, position)  # One from the future would keep every later job from storing.
-    is_stored = earlier is None or _may_replace(earlier, origin, write.rank, keeps_first=write.keeps_first)
-    if is_stored := is_stored and not cancellations.blocks_result(
-        state, vhost, write, is_failure=write.rank == Rank.FAILED
-    ):
+    is_blocked = cancellations.blocks_result(state, vhost, write, is_failure=write.rank == Rank.FAILED)
+    is_newest = earlier is None or _may_replace(earlier, origin, write.rank, keeps_first=write.keeps_first)
+    if is_stored := is_newest and not is_blocked:
         link = write.counter[:PREFIX_BYTES] or NO_COUNTER
         row = Row(2 * position, write.hashed, owner, expires_ms, origin, link, size, write.rank)
         table.append(row if origin or earlier is None else row._replace(number=earlier.number), (vhost, write.queue))
@@ -145,29 +141,21 @@ def decide_forget_results(state: State, _meta: Meta, command: ForgetResults) -> 
     """Handle ForgetResults. The reply counts the rows."""
     if (rejected := authenticate(state, command.caller)) is not None:
         return rejected
-    table, may_use = state.results, cache(partial(_may_use, state, command.caller))
+    table, may_use = state.results, cache(lambda queue: decide(state, command.caller, UseJobs(queue)) is None)
     rows = {row for each in command.hashes for row in table.find(each) if may_use(table.owners[row.owner][1])}
-    return partial(_remove, state, sorted(rows))
+    return lambda: Moved(_remove(state, sorted(rows)))
 
 
-def _may_use(state: State, caller: Caller, queue: str) -> bool:
-    return decide(state, caller, UseJobs(queue)) is None
-
-
-def _remove(state: State, rows: list[Row]) -> AnyReply:
+def _remove(state: State, rows: list[Row]) -> int:
     for row in rows:
         state.results.remove(row)
-    return Moved(len(rows))
+    return len(rows)
 
 
-def discard_lost(state: State, bodies: tuple[Range, ...]) -> AnyReply:
+def discard_lost(state: State, bodies: tuple[Range, ...]) -> int:
     """Remove a batch of the results whose values no member has."""
     rows = (row for each in join_ranges(bodies) for row in state.results.values_between(*each))
     return _remove(state, list(islice(rows, limits.RESULTS_PER_CALL_MAX)))
-
-
-def _has_vhost(state: State, number: int) -> bool:
-    return number in state.vhosts and not state.vhosts[number].is_deleted
 
 
 def next_due_ms(state: State) -> int | None:
@@ -179,8 +167,9 @@ def next_due_ms(state: State) -> int | None:
 
 def expire(state: State) -> None:
     """Remove a batch of the results that have expired, or whose virtual host has gone."""
-    if state.results and not state.is_expiry_suspended:
-        exists = cache(lambda owner: _has_vhost(state, state.results.owners[owner][0]))
+    if (due_ms := next_due_ms(state)) is not None and due_ms <= state.now_ms:
+        live = {number for number, each in state.vhosts.items() if not each.is_deleted}
+        exists = cache(lambda owner: state.results.owners[owner][0] in live)
         state.results.sweep(state.timer_ms, lambda row: _kept_until_ms(state, row) if exists(row.owner) else 0)
 
 
@@ -195,7 +184,15 @@ class ResultReads:
 
     def count_results(self) -> tuple[int, int]:
         """Return the number of results and counters, and the bytes of their values."""
-        return len(self._state.results), self._state.results.value_bytes
+        return len(self._state.results), self._state.results.bytes_in.total()
+
+    def find_full_result_quota(self, number: int) -> str:
+        """Return the limit of a virtual host that its results have reached, or "" (V-8)."""
+        table, vhost, spare_bytes = self._state.results, self._state.vhosts[number], self._state.spare_bytes
+        share, used_bytes, most = vhost.max_share, table.rows_in[number] * _ROW_BYTES, vhost.settings.max_bytes
+        if share and spare_bytes and used_bytes >= spare_bytes * share // 100:
+            return "max_share"
+        return "max_bytes" if most is not None and table.bytes_in[number] >= most else ""
 
     def take_result_changes(self) -> list[bytes] | None:
         """Return the hashes that were stored since the last call, or None if those are not known."""

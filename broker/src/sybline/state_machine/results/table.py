@@ -111,7 +111,7 @@ def _sweep_time(expires_ms: int) -> int:
 class ResultTable:
     """The rows, including expired ones that no tick has removed yet."""
 
-    __slots__ = ("_chunks", "_count", "_due_ms", "_lookup", "_rows_of", "_starts", "owners", "rescan", "value_bytes")
+    __slots__ = ("_chunks", "_due_ms", "_lookup", "_rows_of", "_starts", "bytes_in", "owners", "rescan", "rows_in")
 
     def __init__(self) -> None:
         self._chunks: list[_Chunk] = []
@@ -121,12 +121,12 @@ class ResultTable:
         self._starts = array(KEYS)  # No row of a chunk is below its start, and none of an earlier chunk above.
         self._lookup = RowIndex()
         self._rows_of = Counter[bytes]()
-        self._count = self.value_bytes = 0
+        self.rows_in, self.bytes_in = Counter[int](), Counter[int]()  # By virtual host.
         self._due_ms = _NEVER
 
     # --- queries ---
     def __len__(self) -> int:
-        return self._count
+        return self.rows_in.total()
 
     def find(self, hashed: bytes) -> list[Row]:
         """Return the rows of all queues with this hash or prefix, oldest first."""
@@ -173,18 +173,16 @@ class ResultTable:
 
     def _index(self, row: Row, place: int) -> None:
         self._lookup.add(row.hashed[:PREFIX_BYTES], row.slot, place)
-        self._rows_of[row.owner] += 1
-        self._count += 1
-        self.value_bytes += row.size_bytes
+        self._count(row, 1)
 
-    def _unindex(self, row: Row) -> None:
-        self._lookup.remove(row.hashed[:PREFIX_BYTES], row.slot)
-        self._rows_of[row.owner] -= 1
+    def _count(self, row: Row, added: int) -> None:
+        vhost, _ = self.owners[row.owner]
+        self.rows_in[vhost] += added
+        self.bytes_in[vhost] += added * row.size_bytes
+        self._rows_of[row.owner] += added
         if not self._rows_of[row.owner]:
             del self._rows_of[row.owner]
             self.owners.remove(row.owner)
-        self._count -= 1
-        self.value_bytes -= row.size_bytes
 
     def update(self, row: Row) -> None:
         """Change the number of a row, or postpone its expiry."""
@@ -197,7 +195,8 @@ class ResultTable:
         number, at = self._locate(row.slot)
         chunk = self._chunks[number]
         chunk.delete(at)
-        self._unindex(row)
+        self._lookup.remove(row.hashed[:PREFIX_BYTES], row.slot)
+        self._count(row, -1)
         if not chunk.count:
             del self._chunks[number], self._starts[number]
             self._due_ms = min((each.due_ms for each in self._chunks), default=_NEVER)
@@ -266,7 +265,7 @@ class ResultTable:
         rows = [row for each in self._chunks for row in each.rows()]
         assert rows == sorted(rows)
         assert all(self.find_own(row.hashed, row.owner) == row for row in rows)
-        assert len(rows) == self._count == len(self._lookup)
+        assert len(rows) == len(self)
         assert Counter(row.owner for row in rows) == self._rows_of
         assert set(self.owners) == set(self._rows_of)
         assert self._due_ms == min((each.due_ms for each in self._chunks), default=_NEVER)

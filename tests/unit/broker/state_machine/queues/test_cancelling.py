@@ -8,9 +8,11 @@ from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.state_machine import commands as c
 from sybline.state_machine import table_shares
 from sybline.state_machine.cancelling.identity import read_identity
+from sybline.state_machine.metadata.headers import join_headers, shared_headers
+from sybline.state_machine.queues.lost_messages import RESULTS_NUMBER
 from sybline.state_machine.replies import Reason
 from sybline.state_machine.results.table import hash_key
-from tests.support.replicas import header_set
+from tests.support.replicas import frame, header_set
 from tests.support.table_shares import limit_table
 from tests.unit.broker.state_machine.releases.script import ReplicatedScript
 
@@ -76,6 +78,46 @@ def test_unique_key_is_free_at_once(log, rule):
     assert log.ids("q") == [old]
     cancel(log, "a", old)
     assert [send(log, "b", headers)] == log.ids("q")
+
+
+def test_cancelled_retry_does_not_make_the_next_job_of_its_batch_a_duplicate(log):
+    key = {"task": "t", "x-deduplication-header": "k", "x-unique-until": "ack"}
+    cancel(log, "a")
+    sets = header_set(key | {"id": "a", LINEAGE_HEADER: "1"}), header_set(key | {"id": "b"})
+    log.apply(c.EnqueueBatch(tuple(frame(log.root, ("q", b"job"), headers=shared_headers(each)) for each in sets)))
+    assert log.ids("q") == [(log.index << 20) + 1]
+
+
+@pytest.mark.parametrize("ids", ["ab", "ba", "bac", "abc"])
+def test_cancelled_link_leaves_a_queue_that_its_frame_has_overflowed(log, ids):
+    log.queue("small", size=len(ids) - 1, dlq=True, overflow="drop_oldest")
+    cancel(log, "a")
+    rows = [(1, header_set({"task": "t", "id": each, LINEAGE_HEADER: "1"})) for each in ids]
+    log.apply(frame(log.root, *[("small", b"job")] * len(ids), headers=join_headers(rows)))
+    kept = [(log.index << 20) + at for at, each in enumerate(ids) if each != "a"]
+    log.tick()
+    assert sorted(log.ids("small") + log.ids("small-dlq")) == kept
+
+
+def test_unclaimed_orphans_take_no_more_disk_than_their_virtual_host_may(log):
+    log.do(c.PutVhost(log.root, "", c.VhostSettings(max_bytes=8)))
+    jobs = []
+    for each in "abc":
+        jobs.append(send(log, each))
+        assert cancel(log, each, jobs[-1]).numbers == (0,)
+    assert orphans(log) == jobs[:2]
+    assert log.apply(c.DiscardLost(log.root, RESULTS_NUMBER, ((jobs[0], jobs[0] + 1),), (), 0)).count == 1
+    cancel(log, "d", last := send(log, "d"))
+    assert orphans(log) == [jobs[1], last]
+
+
+def test_search_for_live_bodies_passes_an_orphan_of_many_queues(log):
+    for name in (names := [f"copy {number}" for number in range(18)]):
+        log.queue(name)
+        log.do(c.Bind(log.root, name, "all"))
+    job = send(log, "a", queue="all")
+    log.apply(c.CancelJobs(log.root, tuple(c.FoundJob(each, job, b"", True) for each in names), (), False))
+    assert list(log.machine.live_bodies(job, job + 1, 1).positions) == [job]
 
 
 def test_cancellation_covers_only_the_queues_of_its_user(log):
