@@ -1,8 +1,10 @@
 """A cancelled dramatiq job never starts again, wherever it waits, and nothing follows it."""
 
 import asyncio
+import sys
 import threading
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import dramatiq
@@ -16,6 +18,7 @@ from sybline.jobs import orphans
 from sybline.jobs.cancelling import LINEAGE_HEADER
 from tests.support.celery_apps import url_of
 from tests.support.dramatiq_apps import count, peek, queue, result_of, serving, work_until, working
+from tests.support.processes import Processes
 from tests.support.waiting import HANG_S, wait_for
 
 pytestmark = pytest.mark.slow
@@ -75,6 +78,36 @@ async def test_running_job_is_stopped_a_prefetched_one_is_skipped_and_their_ids_
             again = await asyncio.to_thread(broker.enqueue, held.copy(args=["again"]))
             assert await result_of(broker, again) == "again"
         assert (jobs.started, count(amqp), count(amqp, "default.XQ")) == (["running", "again"], 0, 0)
+
+
+GREEN_WORKER = """
+from gevent import monkey
+monkey.patch_all()
+import pathlib, sys, time, dramatiq, sybline.dramatiq
+broker = sybline.dramatiq.SyblineBroker(url=sys.argv[1], results="1h")
+
+@dramatiq.actor(broker=broker)
+def job(name, seconds):
+    pathlib.Path(name).touch()
+    time.sleep(seconds)
+    return name
+
+dramatiq.Worker(broker, worker_threads=1).start()
+time.sleep(600)
+"""
+
+
+async def test_greenlet_is_stopped_while_it_sleeps_and_then_runs_the_next_job(tmp_path: Path) -> None:
+    async with serving(results="1h") as (amqp, broker):
+        jobs, processes = Jobs(broker), Processes()
+        first, second = await jobs.send("first", 600), await jobs.send("second", 0)
+        processes.start([sys.executable, "-c", GREEN_WORKER, url_of(amqp)], tmp_path / "log")
+        try:
+            await wait_for((tmp_path / "first").exists, what="the start")
+            await jobs.cancel(first.message_id, terminate=True)
+            assert await result_of(broker, second) == "second"
+        finally:
+            processes.stop()
 
 
 @pytest.mark.parametrize("fails", [False, True])
