@@ -14,7 +14,9 @@ REVOKED = "It expects a revocation to cover later tasks, or to be in a stream. I
 PREFETCH = "It waits until a dramatiq worker has two jobs for one thread. The second one would start despite a pause."
 
 # A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
-NOTES: dict[str, str] = {}
+NOTES: dict[str, str] = {
+    "*.x-sybline-lineage: 0 -> *": "This header tells a cancelled task from a later one with its id.",
+}
 
 # The beginning of a warning that today's libraries give to the release's own test code.
 WARNINGS = ("Passing a key that is not a jwt.Key",)
