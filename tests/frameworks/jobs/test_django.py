@@ -50,13 +50,14 @@ async def test_results_tell_what_has_become_of_each_task(tmp_path: Path) -> None
         await app.wait(lambda: len(app.notes("ordered")) == 6 and app.notes("tick"), "the first tasks have run")
         assert [int(name) for (name,) in app.notes("ordered")] == [100, 99, 1, 0, -1, -100]
         assert app.notes("tick")[0][1:] == ("tock", "7")
-        assert (await broker.queue_info("ticks")).max_unacked == 1
+        assert (await broker.queue_info("ticks")).effective_options.max_unacked == 1
 
         await broker.cancel_jobs(later)
         program = f"""
 show(add.get_result({later!r}))
 for result in (add.enqueue(1, second=2), query.enqueue(), query.enqueue(), die.enqueue(1), failed := fail.enqueue()):
     show_end(result)
+show_end(name_current_app.enqueue())
 print(failed.id)"""
         *shown, failed = await lines_of(app, program)
         assert shown == [
@@ -65,6 +66,7 @@ print(failed.id)"""
             *["SUCCESSFUL 1 False"] * 2,
             "SUCCESSFUL 2 WorkerLostError 2",
             "FAILED 1 LookupError",
+            "SUCCESSFUL 1 default",  # The project's own tasks of Celery keep their application.
         ]
 
         async def find_dead_letters() -> list[str]:
@@ -73,7 +75,7 @@ print(failed.id)"""
         await app.wait(find_dead_letters, "the failed task is kept")
         assert await find_dead_letters() == ["LookupError: no such account"]
         (tmp_path / "fixed").touch()
-        await broker.redrive("default-dlq")
+        await broker.redrive_jobs("default", job="django_app.fail")
         program = f"show(fail.get_result({failed!r}), lambda each: len(each.errors) == 2)\nshow_end(die.enqueue(9))"
         assert await lines_of(app, program) == ["FAILED 2 LookupError SystemExit", "FAILED 5" + " WorkerLostError" * 5]
         await app.wait(lambda: (later, "FAILED", "SyblineBackend") in app.notes("signal"), "the cancel is signalled")

@@ -167,7 +167,7 @@ def _pack_outcome(record: Record, origin: int) -> NewResult:
     return NewResult(
         queue=record.queue,
         key=record.id,
-        value=json.dumps(shown).encode(),
+        value=b"" if record.status == "RUNNING" else json.dumps(shown).encode(),
         content_type="application/json",
         status=_RANKS.get(record.status, "running"),
         state=record.status,

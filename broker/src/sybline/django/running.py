@@ -146,6 +146,8 @@ class RecordBackend(BaseBackend):  # type: ignore[misc]  # celery is not checked
     cancel, and a task that no worker knows.
     """
 
+    supports_autoexpire = True  # Otherwise schedulers would send a daily task that deletes results.
+
     def save(self, record: Record, request: Any, delay_ms: int = 0) -> None:
         """Store a state, and send the signal if it is the task's end."""
         state = _STATES.get(record.status, record.status)

@@ -5,6 +5,7 @@ import signal
 import time
 
 import django
+from celery import current_app
 from django.apps import apps
 from django.db import connection
 from django.dispatch import receiver
@@ -45,6 +46,11 @@ def query():
     was_open = connection.connection is not None
     connection.ensure_connection()
     return was_open
+
+
+@task
+def name_current_app():
+    return current_app.main
 
 
 @task

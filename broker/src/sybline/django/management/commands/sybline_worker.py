@@ -5,6 +5,7 @@ import socket
 from argparse import ArgumentParser
 from typing import Any
 
+from celery import current_app, signals
 from django.core.management.base import BaseCommand, CommandError
 from django.tasks import DEFAULT_TASK_BACKEND_ALIAS, task_backends
 
@@ -37,6 +38,10 @@ class Command(BaseCommand):  # type: ignore[misc]  # django is not checked
                 add_queue(backend.app, name)
         import_tasks(backend)
         close_connections()
+        if "app" not in backend.options:
+            # A worker makes its application the current one, which would then get the project's `shared_task` calls.
+            keep_current = current_app.set_current
+            signals.task_prerun.connect(lambda **_: keep_current(), weak=False)
         worker = backend.app.Worker(
             hostname=options["name"] or f"{os.getpid()}@{socket.gethostname()}",
             queues=queues,
