@@ -336,7 +336,7 @@ class Console:
 
         async def forward(call: Calling) -> dict[str, Any]:
             if name in UNREPEATABLE and REPEATED_KEY in request.headers:
-                raise CallError("DEADLINE_EXCEEDED", TrustedText("the first response is lost"), "NOT_REPEATED")
+                raise CallError("ABORTED", TrustedText("the first response is lost"), "NOT_REPEATED")
             return message_to_json(await call(name, call_request))
 
         return await self._run_once(request, forward)

@@ -87,9 +87,10 @@ async function sendOnce(attempt, wantsAgain) {
     try {
       return await attempt(headers);
     } catch (error) {
-      if (error.status >= 400 && (error.status < 499 || error.status === 501)) throw error;
+      const isLost = error.reason === "NOT_REPEATED";
+      if (!isLost && error.status >= 400 && (error.status < 499 || error.status === 501)) throw error;
       headers["Syb-Repeated"] = "true";
-      if (error.reason === "NOT_REPEATED" || !(await wantsAgain(error)) || Date.now() > endsMs)
+      if (isLost || !(await wantsAgain(error)) || Date.now() > endsMs)
         throw Object.assign(new Error(`${UNKNOWN} Close this dialog, and check.`), { cause: error });
     }
   }

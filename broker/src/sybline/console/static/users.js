@@ -249,19 +249,15 @@ export function usersPage(main) {
 
   function putRole(role) {
     const hint = "one per line: ACTION, or ACTION:NAME for one queue or routing key; a* matches the prefix a";
-    const nameOf = (given) => role?.name ?? given.name;
+    const nameOf = (given) => role?.name ?? given.name,
+      rights = role?.rights ?? [];
     ask({
       title: role ? `Edit the role ${role.name}` : "New role",
       text: role?.users ? "Changes apply at once to all users with this role." : "",
       fields: [
         ...(role ? [] : [NEW_NAME]),
-        { name: "allow", label: "Allows", type: "list", value: linesOf(role?.rights ?? [], "allow"), hint },
-        {
-          name: "deny",
-          label: "Denies (overrides any allow)",
-          type: "list",
-          value: linesOf(role?.rights ?? [], "deny"),
-        },
+        { name: "allow", label: "Allows", type: "list", value: linesOf(rights, "allow"), hint },
+        { name: "deny", label: "Denies (overrides any allow)", type: "list", value: linesOf(rights, "deny") },
       ],
       action: "Save",
       shown: (given) =>
