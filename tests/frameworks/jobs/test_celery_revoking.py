@@ -19,6 +19,7 @@ SEND = """
 job("killed", "wait").delay(), job("retrying", "retry").delay()
 chord([job("terminated", "wait"), job("waiting", countdown=3600)], job("body")).on_error(on_error.s()).delay()
 (job("first", "send") | job("link")).delay()
+chord([job("part", countdown=3600)], job("unsent-body")).delay()
 stamped = job("stamped", countdown=3600)
 stamped.stamp(run=1)
 stamped.delay()
@@ -26,7 +27,7 @@ job("held").delay()
 job("heard", countdown=3600).delay()
 """
 REVOKE = """
-app.control.revoke(["retrying", "waiting", "link", "held", "sent-by-a-task"], destination=["another@host"])
+app.control.revoke(["retrying", "waiting", "link", "unsent-body", "held", "sent-by-a-task"], destination=["a@b"])
 app.control.revoke_by_stamped_headers({"run": [0, 1]})
 [reply] = app.control.revoke("terminated", terminate=True, signal="SIGTERM", reply=True, limit=1, timeout=30)
 print(*reply.values())
@@ -44,7 +45,7 @@ async def test_revoked_task_ends_once_in_each_state(tmp_path: Path, monkeypatch,
     if has_redis:
         request.addfinalizer((redis := RedisServer(tmp_path / "redis")).stop)
         monkeypatch.setenv("RESULTS_URL", f"redis://127.0.0.1:{redis.start().port}")
-    ended = "killed retrying terminated waiting link stamped held heard"
+    ended = "killed retrying terminated waiting link unsent-body stamped held heard"
     async with serving_jobs(tmp_path, "celery_revoking") as (app, broker, _):
         await app.run(SEND)
         app.start_worker(*WORKER, "-P", pool, "-c", "4", "--prefetch-multiplier", "2" if pool == "prefork" else "1")
@@ -53,13 +54,14 @@ async def test_revoked_task_ends_once_in_each_state(tmp_path: Path, monkeypatch,
         assert (await broker.cancel_jobs("killed", terminate=True)).stopped == 1
         await app.wait(lambda: ("killed", "9") in app.notes("revoked"), "the task is stopped")
         (tmp_path / "go-on").touch()
-        await app.wait(lambda: len(app.notes("revoked")) >= 8 and app.notes("errback"), "all have ended")
-        assert (await app.run(f"print_states('{ended} body')")).split() == ["REVOKED"] * 8 + ["FAILURE"]
+        await broker.run_now("jobs", job_id="part")
+        await app.wait(lambda: len(app.notes("revoked")) >= 9 and app.notes("errback"), "all have ended")
+        assert (await app.run(f"print_states('{ended} body')")).split() == ["REVOKED"] * 9 + ["FAILURE"]
         await app.run(SEND_AGAIN)
         await app.wait_until_empty(broker)
         await app.stop_worker()
         assert await app.run("print_states('stamped waiting sent-by-a-task')") == "SUCCESS SUCCESS SUCCESS"
-    ran = ["again", "again", "first", "killed", "retrying", "sent-again", "terminated"]
+    ran = ["again", "again", "first", "killed", "part", "retrying", "sent-again", "terminated"]
     assert sorted(name for (name,) in app.notes("ran")) == ran
     signals = {"killed": ("9",), "terminated": ("15",)}
     assert sorted(app.notes("revoked")) == sorted((each, *signals.get(each, ())) for each in ended.split())
