@@ -189,6 +189,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
             for name in ("connection", "requests", "session", "stream")
         ),
         "broker/src/sybline/client/consuming/handlers.py",
+        "broker/src/sybline/celery/beat/extra_runs.py",  # It logs the error, and the regular runs go on.
         "broker/src/sybline/client/job_views/operations.py",  # It notes a denied place, and raises the rest.
         "broker/src/sybline/celery/beat/runner.py",  # It logs the error of one entry, and retries.
         "broker/src/sybline/celery/beat/scheduler.py",  # It logs the error of a batch, and sends the rest singly.
