@@ -28,7 +28,6 @@ from sybline.taskiq.worker import Worker
 from sybline.util.error_texts import describe_error
 from sybline.v1 import queues_pb2 as pb
 
-_CONSUMER_TIMEOUT_MS: Final = int(limits.AMQP_ACK_TIMEOUT_S_DEFAULT * 1000)  # After gRPC's hour, a job would repeat.
 _PREPARE_PAUSE_S: Final = 5.0
 
 
@@ -154,24 +153,32 @@ class SyblineBroker(AsyncBroker):
 
     async def prepare_queue(self) -> None:
         """Return once the workers' queue has the job defaults and the limits. Without them, no job may be taken."""
+        while (error := await self._apply_job_defaults(self._history_ms)) is not None:
+            if self._history_ms is not None and await self._apply_job_defaults(None) is None:
+                log.warning("The queue %s did not get the history in this application's code: %s", self.queue, error)
+                break
+            if self._limits.by_queue[self.queue]:
+                log.error("%s", explain_missing_limits(self.queue, error))
+            else:
+                log.error("%s", explain_missing_defaults(self.queue, self.client._access.vhost, error))
+            await asyncio.sleep(_PREPARE_PAUSE_S)
+        self._limits.note_deployed(self.queue)
+
+    async def _apply_job_defaults(self, history_ms: int | None) -> BrokerError | None:
         wanted = self._limits.request_for(self.queue)
+        timeout_ms = int(limits.AMQP_ACK_TIMEOUT_S_DEFAULT * 1000)  # With that of gRPC, a job repeats after an hour.
         request = pb.ConfigureQueueRequest(
             name=self.queue,
             job_defaults=True,
-            default_job_history_ms=self._history_ms,
-            job_limits={"consumer_timeout_ms": _CONSUMER_TIMEOUT_MS, **dict(wanted.limits)},
+            default_job_history_ms=history_ms,
+            job_limits={"consumer_timeout_ms": timeout_ms, **dict(wanted.limits)},
             keep_job_limits=wanted.keeps,
         )
-        while True:
-            try:
-                await outlast_outage(partial(self._configure, request), "The worker waits for the cluster")
-                return self._limits.note_deployed(self.queue)
-            except BrokerError as error:
-                if wanted.limits:
-                    log.error("%s", explain_missing_limits(self.queue, error))
-                else:
-                    log.error("%s", explain_missing_defaults(self.queue, self.client._access.vhost, error))
-            await asyncio.sleep(_PREPARE_PAUSE_S)
+        try:
+            await outlast_outage(partial(self._configure, request), "The worker waits for the cluster")
+        except BrokerError as error:
+            return error
+        return None
 
 
 def _is_random(task_id: str) -> bool:

@@ -38,7 +38,11 @@ class JobTask(AsyncTaskiqDecoratedTask[Any, Any]):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.job_options = _read_options(self)
-        self.labels = {name: value for name, value in self.labels.items() if name not in OPTION_NAMES}
+        self.labels = _without_options(self.labels)
+
+
+def _without_options(labels: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in labels.items() if name not in OPTION_NAMES}
 
 
 def _read_options(task: AsyncTaskiqDecoratedTask[Any, Any]) -> JobOptions | None:
@@ -90,8 +94,8 @@ def _find_options(broker: AsyncBroker, message: BrokerMessage) -> tuple[JobOptio
     # A shared task belongs to no broker, so its options are still labels. Its kicker even writes into them.
     if "job_options" not in vars(task):
         vars(task)["job_options"] = _read_options(task)
-        task.labels = {name: value for name, value in task.labels.items() if name not in OPTION_NAMES}
-        labels = {name: value for name, value in labels.items() if name not in OPTION_NAMES}
+        labels = _without_options(labels)
+    task.labels = _without_options(task.labels)
     return vars(task)["job_options"], labels
 
 

@@ -59,8 +59,8 @@ class Worker(TaskiqMiddleware):
     """One consumer, and the first middleware while that is open.
 
     A broker is not told how many jobs the receiver may run. But the receiver asks for a job only when it has a free
-    slot, so each request shows a lower bound, which becomes the prefetch. Short jobs would never fill the slots. So a job
-    keeps its slot until its ack is stored, and a little longer while the bound still rises.
+    slot, so each request shows a lower bound, which becomes the prefetch. Short jobs would never fill the slots. So a
+    job keeps its slot until its ack is stored, and a little longer while the bound still rises.
     """
 
     broker: "SyblineBroker"
