@@ -83,8 +83,8 @@ jobs:  ## real workers: each shape of a task against each outcome on the newest 
 	JOBS_PYTHON=$(abspath build/jobs)/bin/python $(BIN)/pytest tests/frameworks/jobs/taskiq_column.py \
 	  tests/frameworks/jobs/test_celery_workers.py tests/frameworks/jobs/test_celery_pools.py tests/frameworks/jobs/test_celery_slots.py
 	.venv-tools/bin/uv venv -q --clear --python $(BIN)/python build/django
-	.venv-tools/bin/uv pip install -q --python build/django/bin/python -e . celery 'django==6.0.*' pytest
-	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/frameworks/jobs/test_django.py
+	.venv-tools/bin/uv pip install -q --no-config --python build/django/bin/python -e . celery 'django==6.0.*' pytest
+	JOBS_PYTHON=$(abspath build/django)/bin/python $(BIN)/pytest tests/frameworks/jobs/test_django.py -k 'not further'
 
 django:  ## Django's own tests of tasks, in build/django-suite
 	$(BIN)/python -m tests.frameworks.django_suite

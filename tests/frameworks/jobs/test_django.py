@@ -1,4 +1,4 @@
-"""`sybline.django` on real workers. `make test SUITE=jobs` also runs this with Django 6.0."""
+"""`sybline.django` on real workers. `make test SUITE=jobs` also runs Django 6.0, which has no further arguments."""
 
 import os
 import subprocess
@@ -88,8 +88,6 @@ async def test_further_arguments_work_on_the_workers_of_a_celery_application(
 ) -> None:
     monkeypatch.setenv("SHARED", "1")
     async with serving_jobs(tmp_path, "django_app") as (app, broker, _):
-        if await app.run("print(django.VERSION < (6, 1))") == "True":
-            pytest.skip("Django 6.0 passes no further arguments")
         program = """
 first, second, older, newer = invoice.enqueue("acme", "a"), invoice.enqueue("acme", "b"), *map(sync.enqueue, "aa")
 assert (first.is_duplicate, second.is_duplicate) == (False, True)

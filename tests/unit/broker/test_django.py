@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from sybline.django.options import list_problems
-from sybline.django.records import Record, Records
+from sybline.django.records import Records, TaskRecord
 from sybline.v1.results_pb2 import GetResultsResponse, Result
 
 URL = "amqp://user:secret@localhost"
@@ -94,7 +94,7 @@ def test_the_outcome_corrects_a_record(
 ) -> None:
     monkeypatch.setattr("sybline.django.records._now", lambda: "2027-01-01")
     call = {"path": "shop.add", "backend": "default", "queue": "default", "priority": 0, "args": [], "kwargs": {}}
-    record = Record(id="7", ttl_ms=1, status=stored, enqueued_at="2027-01-01", **call)
+    record = TaskRecord(id="7", ttl_ms=1, status=stored, enqueued_at="2027-01-01", **call)
     results = [Result(key="django:7", value=json.dumps(vars(record) | {"later_field": 1}).encode())]
     results += [Result(key="7", status=outcome, value=b"5")] if outcome else []
     tunnel = SimpleNamespace(call=lambda *_, **__: GetResultsResponse(results=results))

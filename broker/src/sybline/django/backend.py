@@ -22,7 +22,7 @@ from sybline.client.amqp_workers.tunnel import CALL_S
 from sybline.django.application import app_of, route
 from sybline.django.declarations import SyblineTask
 from sybline.django.options import list_problems
-from sybline.django.records import Record, Records, ttl_of
+from sybline.django.records import Records, TaskRecord, ttl_of
 from sybline.django.running import register
 
 _ID_CHARS_MAX: Final = 200
@@ -59,7 +59,7 @@ class SyblineBackend(base.BaseTaskBackend):  # type: ignore[misc]  # django is n
         timed = call | {"eta": task.run_after and task.run_after.astimezone(UTC)}
         headers = TaskHeaders(self.app, own.name, timed)  # A wrong call raises here, before anything is stored.
         key = headers.debounce_headers.get(UNIQUE_KEY_HEADER)
-        record = Record(
+        record = TaskRecord(
             id=uuid(),
             path=own.name,
             backend=self.alias,

@@ -56,7 +56,7 @@ def read_options(task: Any) -> dict[str, Any]:
 
 def function_of(task: Any) -> Callable[..., Any]:
     """Return a callable with the parameters that `enqueue` takes, so without the context."""
-    return MethodType(task.func, task) if task.takes_context else task.func  # type: ignore[no-any-return]  # as above
+    return MethodType(task.func, task) if task.takes_context else task.func
 
 
 def list_tasks() -> Iterator[Any]:

@@ -51,7 +51,7 @@ def ttl_of(backend: Any) -> int:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Record:
+class TaskRecord:
     """One call of a task, and its attempts. Each field is JSON, and each time is ISO 8601."""
 
     id: str
@@ -112,30 +112,30 @@ class Records:
     def __init__(self, app: Any, timeout_s: float = CALL_S) -> None:
         self._results, self._timeout_s = ResultStore(app.amqp.sybline_tunnel, _ALIVE_MS), timeout_s
 
-    def add(self, record: Record, delay_ms: int) -> None:
+    def add(self, record: TaskRecord, delay_ms: int) -> None:
         """Store the record of a call that is about to be sent."""
         waiting_ms = record.ttl_ms if record.debounce_key else max(record.ttl_ms, _UNFINISHED_MS)
         own = _pack(record, delay_ms + waiting_ms)
         marks = [NewResult(queue=own.queue, key=key, ttl_ms=own.ttl_ms) for key in [record.debounce_key] if key]
         self._results.store(*marks, own, timeout_s=self._timeout_s)
 
-    def save(self, record: Record, origin: int = 0, delay_ms: int = 0) -> bool:
+    def save(self, record: TaskRecord, origin: int = 0, delay_ms: int = 0) -> bool:
         """Store a later state. Return False if it does not count, because the task has been cancelled or has ended."""
         kept_ms = record.ttl_ms if record.status in _RANKS else delay_ms + max(record.ttl_ms, _UNFINISHED_MS)
         both = _pack_outcome(record, origin), _pack(record, kept_ms)
         return bool(self._results.store(*both, timeout_s=self._timeout_s).stored[0])
 
-    def renew(self, record: Record, origin: int) -> None:
+    def renew(self, record: TaskRecord, origin: int) -> None:
         """Show that a running task's process is alive."""
         self._results.store(_pack_outcome(record, origin), timeout_s=self._timeout_s)
 
-    def read(self, job_id: str) -> tuple[Record | None, Record | None]:
+    def read(self, job_id: str) -> tuple[TaskRecord | None, TaskRecord | None]:
         """Return a record as it was stored, and as it is now. Only the second knows of cancels and lost workers."""
         found = self._results.get((key := f"django:{job_id}", job_id), timeout_s=self._timeout_s)
         if key not in found:
             return None, None
         stored = json.loads(found[key].value)  # A later release may add fields.
-        record = Record(**{each.name: stored[each.name] for each in fields(Record) if each.name in stored})
+        record = TaskRecord(**{each.name: stored[each.name] for each in fields(TaskRecord) if each.name in stored})
         if record.status == "READY" and (mark := record.debounce_key):
             newest = self._results.get([mark], queue=record.queue, timeout_s=self._timeout_s).get(mark)
             if newest is not None and newest.revision > found[key].revision:
@@ -143,7 +143,7 @@ class Records:
         return record, _apply_outcome(record, found.get(job_id))
 
 
-def _apply_outcome(record: Record, outcome: Any) -> Record | None:
+def _apply_outcome(record: TaskRecord, outcome: Any) -> TaskRecord | None:
     match record.status, None if outcome is None else outcome.status:
         case _, "succeeded":
             return replace(record, status="SUCCESSFUL", value=json.loads(outcome.value))
@@ -156,13 +156,13 @@ def _apply_outcome(record: Record, outcome: Any) -> Record | None:
     return record
 
 
-def _pack(record: Record, ttl_ms: int) -> NewResult:
+def _pack(record: TaskRecord, ttl_ms: int) -> NewResult:
     """All states have one rank, because a failed task can be redriven."""
     value, kept_ms = json.dumps(vars(record) | {"value": None}).encode(), min(ttl_ms, limits.RESULT_TTL_MS_MAX)
     return NewResult(queue=record.queue, key=f"django:{record.id}", value=value, ttl_ms=kept_ms)
 
 
-def _pack_outcome(record: Record, origin: int) -> NewResult:
+def _pack_outcome(record: TaskRecord, origin: int) -> NewResult:
     shown = record.errors[-1][1] if record.status in ("READY", "FAILED") else record.value
     return NewResult(
         queue=record.queue,

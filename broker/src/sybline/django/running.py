@@ -22,7 +22,7 @@ from django.utils.json import normalize_json
 from sybline.celery.application.backends import guard_backend
 from sybline.celery.application.workers.result_guards import outlast
 from sybline.django.declarations import function_of, read_options
-from sybline.django.records import PRIORITY_OFFSET, RENEW_S, SETTING, Record, Records, ttl_of
+from sybline.django.records import PRIORITY_OFFSET, RENEW_S, SETTING, Records, TaskRecord, ttl_of
 from sybline.jobs.origins import origin_of
 
 _BACKOFF_S_MAX: Final = 600  # Celery's default.
@@ -66,7 +66,7 @@ class _Runner(Task):  # type: ignore[misc]  # celery is not checked
                     raise
                 self._fail(record, error)
 
-    def _fail(self, record: Record, error: BaseException) -> None:
+    def _fail(self, record: TaskRecord, error: BaseException) -> None:
         cause = error if isinstance(error, Exception) else RuntimeError(f"the task has raised {error!r}")
         if (retries := self.request.retries) >= self.max_retries:
             self.backend.save(record.failed(error), self.request)
@@ -84,7 +84,7 @@ def _is_shutdown(error: BaseException) -> bool:
     return is_signal or isinstance(error, KeyboardInterrupt | WorkerShutdown | WorkerTerminate)
 
 
-def _record_of(app: Any, request: Any) -> Record:
+def _record_of(app: Any, request: Any) -> TaskRecord:
     """Return the record of a task that has none, such as a periodic one."""
     backend, route = task_backends[app.conf[SETTING][0]], request.delivery_info
     priority = 0 if route.get("priority") is None else min(route["priority"] - PRIORITY_OFFSET, PRIORITY_OFFSET)
@@ -94,7 +94,7 @@ def _record_of(app: Any, request: Any) -> Record:
         "kwargs": request.kwargs or {},
         "priority": priority,
     }
-    return Record(id=request.id, backend=backend.alias, queue=route["routing_key"], ttl_ms=ttl_of(backend), **call)
+    return TaskRecord(id=request.id, backend=backend.alias, queue=route["routing_key"], ttl_ms=ttl_of(backend), **call)
 
 
 def _origin_of(request: Any) -> int:
@@ -123,7 +123,7 @@ def close_connections(**_: Any) -> None:
 
 
 @contextmanager
-def _renewing(records: Records, record: Record, request: Any) -> Iterator[None]:
+def _renewing(records: Records, record: TaskRecord, request: Any) -> Iterator[None]:
     def renew() -> None:
         while not has_ended.wait(RENEW_S):
             try:
@@ -148,7 +148,7 @@ class RecordBackend(BaseBackend):  # type: ignore[misc]  # celery is not checked
 
     supports_autoexpire = True  # Otherwise schedulers would send a daily task that deletes results.
 
-    def save(self, record: Record, request: Any, delay_ms: int = 0) -> None:
+    def save(self, record: TaskRecord, request: Any, delay_ms: int = 0) -> None:
         """Store a state, and send the signal if it is the task's end."""
         state = _STATES.get(record.status, record.status)
         if self.store_result(record.id, record, state, request=request, delay_ms=delay_ms) and record.finished_at:
