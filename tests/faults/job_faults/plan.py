@@ -39,11 +39,10 @@ def with_results_in_cluster(plan: Plan) -> Plan:
 
 
 def plan_of(seed: int, framework: str = "") -> Plan:
-    if framework == "taskiq":
-        plan = replace(plan_of(seed), framework=framework, backend="sybline", layer="", pools=ON_REQUEST[framework])
-        return replace(plan, faults=tuple("crash" if each in _RESETS else each for each in plan.faults))
     if framework:
         plan = with_results_in_cluster(plan_of(seed))
+        if framework == "taskiq":
+            plan = replace(plan, faults=tuple("crash" if each in _RESETS else each for each in plan.faults))
         return replace(plan, framework=framework, layer="", pools=ON_REQUEST[framework])
     rng = random.Random(seed)
     turn, index = divmod(seed, len(_APPLICATIONS))
