@@ -43,9 +43,8 @@ class JobResult:
         """Convert a result of the API."""
         status = cast('Literal["running", "failed", "succeeded", "cancelled"]', found.status)
         ends = datetime.fromtimestamp(found.expires_at_ms / 1000, UTC)
-        return cls(
-            found.key, found.queue, found.value, status, found.state, found.content_type, ends, found.cancelled_by
-        )
+        fields = found.key, found.queue, found.value, status, found.state, found.content_type
+        return cls(*fields, ends, found.cancelled_by)
 
 
 class ResultMethods(ABC):

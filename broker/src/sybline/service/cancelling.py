@@ -86,9 +86,8 @@ class Cancelling:
     ) -> list[_Job]:
         """Return those of these messages that a queue still has, and that the caller may cancel."""
         machine, queue, described = self.machine(), call.caller.queue_key(name), dict(known or {})
-        if not machine.queue_number(queue):
-            return []
-        peeked = {each.position: each for id_ in sorted(ids) for each in machine.peek_one(queue, id_)}
+        ids = sorted(ids) if machine.queue_number(queue) else ()
+        peeked = {each.position: each for id_ in ids for each in machine.peek_one(queue, id_)}
         if not peeked:  # As in most second rounds.
             return []
         homes = {id_: machine.home_of(queue, each.key) for id_, each in peeked.items()}
@@ -108,11 +107,11 @@ class Cancelling:
 
     def _on_applied(self) -> None:
         """Every member has these events. That of a consumer notifies it, and the leader records arrivals."""
-        machine = self.machine()
-        while machine.cancelled_leases:
-            self.gate.consumers.on_cancelled(machine.cancelled_leases.popleft())
-        while machine.cancelled_arrivals:
-            queue, body, headers, group, by = machine.cancelled_arrivals.popleft()
+        leases, arrivals = self.machine().cancel_events()
+        while leases:
+            self.gate.consumers.on_cancelled(leases.popleft())
+        while arrivals:
+            queue, body, headers, group, by = arrivals.popleft()
             if self._log.status().role == "leader":
                 self.counter.on_cancelled(queue, _begin_record(body, headers, group), by)
 
@@ -194,7 +193,8 @@ class Change:
         reply = await cancelling.gate.execute(call, command, self._audit)
         assert isinstance(reply, JobsCancelled)
         for number, holder in reply.holders:
-            jobs[number].record.worker = cancelling.directory.client_name(self._queue_of(jobs[number]), holder)
+            found, record, _ = jobs[number]
+            record.worker = cancelling.directory.client_name(call.caller.queue_key(found.queue), holder)
         for job in map(jobs.__getitem__, reply.numbers):
             cancelling.counter.on_cancelled(job.home, job.record, call.caller.account)
         self.response.cancelled += len(reply.numbers)
@@ -203,17 +203,12 @@ class Change:
             await self._explain_stops([(jobs[number], holder) for number, holder in reply.holders])
         return reply
 
-    def _queue_of(self, job: _Job) -> QueueKey:
-        return self._call.caller.queue_key(job.found.queue)
-
     async def _explain_stops(self, running: Sequence[tuple[_Job, bytes]]) -> None:
-        directory, response = self._cancelling.directory, self.response
-        reasons = {
-            queue: await directory.ask_why_not_stopped(self._call, queue)
-            for queue in {self._queue_of(job) for job, _ in running}
-        }
+        ask, call, response = self._cancelling.directory.ask_why_not_stopped, self._call, self.response
+        names = {job.found.queue for job, _ in running}
+        reasons = {name: await ask(call, call.caller.queue_key(name)) for name in names}
         for job, holder in running:
-            if not (why := reasons[self._queue_of(job)].get(holder, _NOT_ANNOUNCED)):
+            if not (why := reasons[job.found.queue].get(holder, _NOT_ANNOUNCED)):
                 response.stopped += 1
             elif len(response.not_stopped) < _NOT_STOPPED_MAX:
                 response.not_stopped.append(f"Job {job.record.job_id or job.found.position} may run on: {why}.")

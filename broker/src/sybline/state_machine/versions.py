@@ -162,9 +162,7 @@ OWN_PASSWORDS: Final = 12  # A user without an owner may change its own password
 CHANGES_OF_ROLES: Final = 12  # One command assigns and unassigns several roles.
 BATCHED_UNBINDS: Final = 12  # A batch of changes can unbind a queue from a routing key.
 RESULTS: Final = 12  # The cluster keeps the results of jobs (ADR-0081).
-CANCELLED_JOBS: Final = (
-    12  # A cancellation applies to a job: to its messages, and to its later retries and links (F-26).
-)
+CANCELLED_JOBS: Final = 12  # A cancellation applies to a job's messages, and to its later retries and links (F-26).
 LOG_GAPS: Final = 12  # A recovery marks the gaps in the log, and the replay keeps the messages in doubt (C-12).
 
 

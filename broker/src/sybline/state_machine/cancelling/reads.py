@@ -22,15 +22,9 @@ class CancellationReads:
 
     _state: State
 
-    @property
-    def cancelled_leases(self) -> deque[CancelledLeases]:
-        """Those that the member has not taken from here yet."""
-        return self._state.cancelled_leases
-
-    @property
-    def cancelled_arrivals(self) -> deque[CancelledArrival]:
-        """Likewise."""
-        return self._state.cancelled_arrivals
+    def cancel_events(self) -> tuple[deque[CancelledLeases], deque[CancelledArrival]]:
+        """Return those that the member has not taken from here yet."""
+        return self._state.cancelled_leases, self._state.cancelled_arrivals
 
     def list_cancelled_runs(self, vhost: int, digest: bytes) -> list[Cancellation]:
         """Return the rows of a job that was cancelled without being stopped."""

@@ -39,7 +39,6 @@ class FoundResult(NamedTuple):
     rank: Rank
     position: int  # Of its value in the log, or 0 if it has none.
     size_bytes: int
-    origin: int
     expires_at_ms: int  # Unix time.
     cancelled_by: str = ""
 
@@ -57,24 +56,6 @@ def _may_replace(earlier: Row, origin: int, rank: int, *, keeps_first: bool = Fa
     if origin and earlier.number and origin != earlier.number:
         return origin > earlier.number
     return rank > earlier.rank or (rank == earlier.rank and not keeps_first)
-
-
-def find_result(state: State, hashed: bytes, may_read: Callable[[str], bool], now_ms: int) -> FoundResult | None:
-    """Return the result of a key at a log time. If several readable queues have one, they compete as stores do."""
-    table, best, timer_ms = state.results, None, now_ms + state.calendar.timer_offset_ms
-    for row in table.find(hashed):
-        is_visible = _is_kept(state, row, timer_ms) and may_read(table.owners[row.owner][1])
-        if is_visible and (best is None or _may_replace(best, row.number, row.rank)):
-            best = row
-    queue = "" if best is None else table.owners[best.owner][1]
-    ended_at = END if best is None or best.rank == Rank.RUNNING else best.position
-    if state.cancellations and (cancel := cancellations.find_for_result(state, hashed, may_read, queue, ended_at)):
-        until_ms = state.calendar.wall_ms_at(max(now_ms, cancel.at_ms + cancellations.ROW_KEPT_MS))
-        return FoundResult(cancel.queue, Rank.CANCELLED, 0, 0, 0, until_ms, account_of(cancel.user))
-    if best is None:
-        return None
-    expires_at_ms = state.calendar.timer_to_wall(_kept_until_ms(state, best))
-    return FoundResult(queue, Rank(best.rank), best.position, best.size_bytes, best.number, expires_at_ms)
 
 
 def decide_store_results(state: State, meta: Meta, command: StoreResults) -> Decision:
@@ -179,8 +160,22 @@ class ResultReads:
     _state: State
 
     def find_result(self, hashed: bytes, may_read: Callable[[str], bool], now_ms: int) -> FoundResult | None:
-        """Return the result of a key among the queues that `may_read` accepts. `now_ms` is the log time."""
-        return find_result(self._state, hashed, may_read, now_ms)
+        """Return the result of a key at a log time. Those of several readable queues compete as stores do."""
+        state, best = self._state, None
+        table, timer_ms = state.results, now_ms + state.calendar.timer_offset_ms
+        for row in table.find(hashed):
+            is_visible = _is_kept(state, row, timer_ms) and may_read(table.owners[row.owner][1])
+            if is_visible and (best is None or _may_replace(best, row.number, row.rank)):
+                best = row
+        queue = "" if best is None else table.owners[best.owner][1]
+        ended_at = END if best is None or best.rank == Rank.RUNNING else best.position
+        if cancel := cancellations.find_for_result(state, hashed, may_read, queue, ended_at):
+            until_ms = state.calendar.wall_ms_at(max(now_ms, cancel.at_ms + cancellations.ROW_KEPT_MS))
+            return FoundResult(cancel.queue, Rank.CANCELLED, 0, 0, until_ms, account_of(cancel.user))
+        if best is None:
+            return None
+        expires_at_ms = state.calendar.timer_to_wall(_kept_until_ms(state, best))
+        return FoundResult(queue, Rank(best.rank), best.position, best.size_bytes, expires_at_ms)
 
     def count_results(self) -> tuple[int, int]:
         """Return the number of results and counters, and the bytes of their values."""

@@ -84,6 +84,17 @@ def late_ack_leaves_a_dead_letter(log):
         assert log.settle(log.root, name, jobs).failed
 
 
+@before("LATE_ACKS_OF_DEAD_LETTERS")
+def parked_dead_letter_names_its_consumer_and_not_its_worker(log):
+    log.queue("q", attempts=1, dead_letter_routing_key="nowhere")
+    log.publish("q")
+    login, epoch, info = b"connectionmember", log.machine.credential("root").epoch, c.ConnectionInfo("amqp", "", "", 1)
+    log.do(c.OpenSession("root", epoch, bytes(24), login, 60_000, connection=info))  # A worker's token has this size.
+    log.do(c.LeaseMessages(c.Caller("root", b"consumerprocess1"), "q", 1, 1_000, 15_000, login=login))
+    log.tick(15_000)
+    assert log.counts("q") == (0, 0, 1)
+
+
 @before("FOLLOW_UPS_EXCEED_LIMITS")
 def full_queue_rejects_a_follow_up(log):
     log.queue("q", size=1)
