@@ -47,10 +47,10 @@ def test_nothing_imports_a_test_module_and_only_benchmarks_import_benchmarks() -
 
 
 def test_broker_class_names_are_unique() -> None:
-    """The client package is exempt, because it has its own public namespace."""
+    """The client package is exempt, because it has its own public namespace. Django names the classes of commands."""
     places: dict[str, list[str]] = {}
     for path in tracked("broker/src/sybline/*.py"):
-        if path.relative_to(ROOT / "broker/src/sybline").parts[0] not in ("v1", "client"):
+        if path.relative_to(ROOT / "broker/src/sybline").parts[0] not in ("v1", "client", "django"):
             for name in re.findall(r"\nclass ([^\W_]\w*)[(:]", "\n" + path.read_text(encoding="utf-8")):
                 places.setdefault(name, []).append(str(path.relative_to(ROOT)))
     assert {name: found for name, found in places.items() if len(found) > 1} == {}
@@ -196,6 +196,8 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/beat/own_tick.py",  # It looks at the error, and raises it.
         "broker/src/sybline/celery/messages.py",  # It drops an option that it cannot encode, with a warning.
         "broker/src/sybline/celery/application/connections.py",  # It logs the error of the function in broker_password.
+        "broker/src/sybline/celery/application/results/chord_runs.py",  # It fails the chord with the error.
+        "broker/src/sybline/celery/application/tunnels.py",  # It drops the connection, and raises again.
         "broker/src/sybline/celery/channels.py",  # It drops the connection of an interrupted send, and raises again.
         "broker/src/sybline/celery/application/senders/unsent_links.py",  # It names the task, and raises again.
         "broker/src/sybline/celery/beat/sending.py",  # It keeps the error that Celery only logs, and raises it.

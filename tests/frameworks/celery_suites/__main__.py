@@ -63,7 +63,7 @@ def passes(sources: Path, *arguments: str) -> bool:
 def run(name: str) -> bool:
     """Run one part of the suite, and return whether it succeeded."""
     print(f"=== {name}", flush=True)
-    options = ("-p", "celery.contrib.pytest", "--timeout", "120", "--force-reruns", "1")
+    options = ("-p", "celery.contrib.pytest", "--timeout", "180", "--force-reruns", "1")  # One test waits for 147 s.
     plugins = ("-p", "tests.frameworks.celery_suites.with_setup") if HAS_SETUP else ()
     return passes(sdists.unpack("celery", version("celery"), BUILD), *options, *plugins, *CELERY_RUNS[name])
 

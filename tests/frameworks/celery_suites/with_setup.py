@@ -15,7 +15,7 @@ def _create_app_with_setup(*values: Any, **options: Any) -> Any:
     sybline.celery.setup(app)
     if os.environ.get("RESULTS"):
         # The option `results` would reject the setting `result_backend`, without which the tests for Redis are skipped.
-        app.backend_cls = "sybline.celery.application.results.backend:SyblineBackend+sybline://3600000"
+        app.backend_cls = "sybline.celery.application.results.backend:ClusterBackend+sybline://3600000"
     return app
 
 

@@ -20,6 +20,7 @@ inner = chord([echo.s(1), echo.s(2)], echo.s())
 whole = chord([inner, echo.s(3) | group(echo.s(), echo.s()), elsewhere.s(4)], retried.s())
 assert (got := outcome(whole)) == [[1, 2], [3, 3], 4], got
 assert outcome(chord([], echo.s())) == []
+assert outcome(chord((echo.s(n) | echo.s() for n in range(3)), echo.s())) == [0, 1, 2]
 assert "wanted" in outcome(echo.s(1) | fail.s() | echo.s())
 failing = chord([fail.s() | group(echo.s(), echo.s()), echo.s(1)], echo.s()).delay()
 assert "ChordError" in repr(failing.get(timeout=60, propagate=False))

@@ -146,7 +146,7 @@ async def test_member_without_results_is_named_at_once_but_a_job_waits_for_its_u
     await run(program)
 
 
-@pytest.mark.parametrize("kind", [list, iter])
+@pytest.mark.parametrize("kind", [list, lambda tasks: (each for each in tasks)], ids=["list", "generator"])
 async def test_body_is_sent_once_after_all_parts_although_they_repeat(kind: Any) -> None:
     def program(scene: Scene) -> None:
         with patch.object(chord_runs, "_PAGE_BYTES", 50):
@@ -192,6 +192,18 @@ async def test_chord_that_a_task_sends_twice_has_one_body() -> None:
                 whole.delay()
             finish(scene, *take(scene))
             assert len(take(scene)) == bodies
+
+    await run(program)
+
+
+async def test_header_that_is_a_generator_passes_its_error_on() -> None:
+    def program(scene: Scene) -> None:
+        def generate() -> Any:
+            yield from (scene.task.s(0), scene.task.s(1) | scene.task.s(), scene.task.s(2), scene.task.s(3))
+            raise LookupError
+
+        with pytest.raises(LookupError):
+            chord(generate(), scene.task.s()).delay()
 
     await run(program)
 

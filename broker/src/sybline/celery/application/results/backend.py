@@ -34,10 +34,10 @@ def create_backend(app: Any, url: str) -> Any:
             "this application has two result backends: remove either the option results of sybline.celery.setup, or "
             "the setting result_backend, which may also come from Celery(backend=…) or CELERY_RESULT_BACKEND"
         )
-    return SyblineBackend(app, url=url)
+    return ClusterBackend(app, url=url)
 
 
-class SyblineBackend(ChordRuns, ResultWaiting):
+class ClusterBackend(ChordRuns, ResultWaiting):
     """Its URL is `sybline://MILLISECONDS`, which says how long results are kept."""
 
     supports_autoexpire = supports_result_compression = True

@@ -17,7 +17,7 @@ from celery.result import ResultSet
 from kombu.utils.uuid import uuid
 
 from sybline.celery.application.results.storing import list_queues, route_first_task, store_in_any
-from sybline.celery.application.senders.task_headers import sending_once
+from sybline.celery.application.senders.task_headers import sending_once, sent_chord
 from sybline.client.amqp_workers.failover import is_follow_up
 from sybline.client.amqp_workers.results import ResultStore
 from sybline.v1.results_pb2 import NewResult, Result
@@ -38,8 +38,8 @@ class _Run(NamedTuple):
     queue: str
 
     def row(self, suffix: str, **fields: Any) -> NewResult:
-        fields = {"counter": self.name, "ttl_ms": _OPEN_MS} | fields
-        return NewResult(queue=self.queue, key=f"{self.name}:{suffix}", **fields)
+        fields.setdefault("counter", self.name)
+        return NewResult(queue=self.queue, key=f"{self.name}:{suffix}", ttl_ms=_OPEN_MS, **fields)
 
 
 class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
@@ -61,10 +61,10 @@ class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
         head = NewResult(key=f"chord:{group_id}", value=name.encode(), status="running", counter=name, ttl_ms=_OPEN_MS)
         head.keep_first, head.origin = is_repeatable, 0 if is_repeatable else _NEWEST
         store_in_any(self.store, chain(route_first_task(self.app, body), list_queues(self.app)), head)
-        if type(results) in (list, tuple):
+        if type(results) in (list, tuple) or (sent := sent_chord.get()) is None:
             self._store_size(group_id, results, body)
         else:
-            self._unsized[group_id] = results, body
+            self._unsized[group_id] = _freeze_lazily(sent[0], body), body
 
     def set_chord_size(self, group_id: str, _size: int) -> None:
         """Celery calls this before it sends the last part, and also for a group inside a part, which is not meant."""
@@ -163,6 +163,20 @@ class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
             log.exception("The chord with the body %s has failed", body.id)
             failure = error if isinstance(error, ChordError) else ChordError(f"Callback error: {error!r}")
             self.chord_error_from_stack(body, failure)
+
+
+def _freeze_lazily(header: Any, body: Any) -> list[Any]:
+    """Return a list that gets the results of a generator's tasks as they are sent. Celery's list has other ids."""
+    results: list[Any] = []
+    place = {name: header.options.get(name) for name in ("group_id", "root_id", "parent_id")}
+
+    def freeze(task: Any) -> Any:
+        if task.subtask_type != "chain" or task.tasks:
+            results.append(task.freeze(chord=body, group_index=len(results), **place))
+        return task
+
+    header.tasks.map(freeze)
+    return results
 
 
 def _to_tree(result: Any) -> _Tree:

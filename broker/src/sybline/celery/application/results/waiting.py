@@ -9,8 +9,7 @@ from weakref import WeakValueDictionary
 
 from celery import exceptions, states
 from celery.backends.base import Backend
-from celery.result import ResultSet
-from vine import barrier
+from celery.result import ResultSet, barrier
 
 from sybline import limits
 from sybline.celery.application.chords import has_greenlets
