@@ -104,6 +104,7 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
         self._resume_options = read_resume_options(silence_timeout, resume_grace)
         self._resumers: dict[int, Resumer] = {}  # By process, because a fork must not take its parent's messages.
         self._limits = WorkerLimits({} if queues is None else read_queue_limits(queues))
+        self._own_groups: object = None
         super().__init__(confirm_delivery=confirm_delivery, **options)
         if (urls := options.get("url")) is not None:  # A context in `ssl_options` is the application's own choice.
             urls = urls.split(";") if isinstance(urls, str) else urls
@@ -122,14 +123,14 @@ class SyblineBroker(RabbitmqBroker):  # type: ignore[misc]  # dramatiq is not ch
 
         store = ResultStore(self._tunnel, ttl_ms)
         if not any(isinstance(each, GroupCallbacks) for each in self.middleware):
-            self.add_middleware(groups := SyblineGroupCallbacks(store))
-            self._own_groups = groups
+            self._own_groups = SyblineGroupCallbacks(store)
+            self.add_middleware(self._own_groups)
         # The hooks of the last come first, so a result is stored before anything follows its job.
         self.add_middleware(Results(backend=SyblineBackend(store), store_results=True, result_ttl=ttl_ms))
 
     def add_middleware(self, middleware: Any, **place: Any) -> None:
-        if isinstance(middleware, GroupCallbacks) and (own := vars(self).pop("_own_groups", None)) is not None:
-            self.middleware.remove(own)  # A group has its barrier only in the first one.
+        if isinstance(middleware, GroupCallbacks) and self._own_groups in self.middleware:
+            self.middleware.remove(self._own_groups)  # A group has its barrier only in the first one.
         super().add_middleware(middleware, **place)
 
     @cached_property

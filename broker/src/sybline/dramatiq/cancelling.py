@@ -66,7 +66,7 @@ def end_run(message: Any) -> None:
 def _create_stop(message: Any) -> Callable[[], object]:
     if not is_gevent_active():
         return partial(raise_thread_exception, threading.get_ident(), JobCancelled)
-    import gevent
+    import gevent  # type: ignore[import-untyped]  # it has no stubs
 
     def throw() -> None:
         if message.sybline_is_running:  # Unlike `kill`, this spares the greenlet's next job.
