@@ -16,7 +16,7 @@ from tests.support.preloaded import SMALL_FILES
 from tests.support.repairs import connect, reaches, run
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.long_form]
 
 
 async def store_outcomes(member, queue):

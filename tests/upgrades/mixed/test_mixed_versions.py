@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
@@ -62,6 +63,12 @@ async def test_upgrade_from_the_last_release_and_rollback_lose_nothing_under_loa
             )
 
         await wait_until(is_held_back, what="the version stays, because of the member that is not upgraded")
+        async with connect(cluster[1]) as broker:
+            for call in (partial(broker.store_result, "q", "job", b""), partial(broker.cancel_jobs, "job")):
+                with pytest.raises(sybline.BrokerError, match="member-3") as raised:
+                    await call()
+                assert raised.value.reason == "MEMBERS_TOO_OLD"
+            assert await broker.get_result("job") is None
         await replace_program(cluster, 1, earlier)
         mixed = await states(cluster, {1: earlier, 2: THIS, 3: earlier})
         assert len({state.digest for state in mixed.values()}) == 1, f"seed {SEED}: {mixed}"
