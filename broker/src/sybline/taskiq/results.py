@@ -62,4 +62,4 @@ class SyblineResultBackend(AsyncResultBackend[Any]):
 
     async def get_progress(self, task_id: str) -> TaskProgress[Any] | None:
         found = await self._broker.client.get_result(_PROGRESS + task_id)
-        return found and TaskProgress.model_validate(self._broker.serializer.loadb(found.value))
+        return None if found is None else TaskProgress.model_validate(self._broker.serializer.loadb(found.value))

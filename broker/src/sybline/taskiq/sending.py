@@ -86,11 +86,11 @@ def prepare(broker: AsyncBroker, message: BrokerMessage) -> Outgoing:
     return Outgoing.of(headers, options)
 
 
-def _find_options(broker: AsyncBroker, message: BrokerMessage) -> tuple[JobOptions | None, Mapping[str, Any]]:
+def _find_options(broker: AsyncBroker, message: BrokerMessage) -> tuple[JobOptions | None, dict[str, Any]]:
     """Return the options of a job's task, and the labels that are not among those."""
     task, labels = broker.find_task(message.task_name), message.labels
     if task is None or isinstance(task, JobTask):
-        return task and task.job_options, labels
+        return None if task is None else task.job_options, labels
     # A shared task belongs to no broker, so its options are still labels. Its kicker even writes into them.
     if "job_options" not in vars(task):
         vars(task)["job_options"] = _read_options(task)
