@@ -47,10 +47,10 @@ def test_nothing_imports_a_test_module_and_only_benchmarks_import_benchmarks() -
 
 
 def test_broker_class_names_are_unique() -> None:
-    """The client package is exempt, because it has its own public namespace. Django names the classes of commands."""
+    """The client and taskiq are exempt, as they have public namespaces. Django names the classes of commands."""
     places: dict[str, list[str]] = {}
     for path in tracked("broker/src/sybline/*.py"):
-        if path.relative_to(ROOT / "broker/src/sybline").parts[0] not in ("v1", "client", "django"):
+        if path.relative_to(ROOT / "broker/src/sybline").parts[0] not in ("v1", "client", "django", "taskiq"):
             for name in re.findall(r"\nclass ([^\W_]\w*)[(:]", "\n" + path.read_text(encoding="utf-8")):
                 places.setdefault(name, []).append(str(path.relative_to(ROOT)))
     assert {name: found for name, found in places.items() if len(found) > 1} == {}
