@@ -11,6 +11,7 @@ from celery import Celery, chord, group
 from celery.app.task import Context
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured, TaskRevokedError
 from celery.exceptions import TimeoutError as ResultTimeoutError
+from kombu.exceptions import OperationalError
 
 from sybline import limits
 from sybline.amqp_codec.extensions import CALLS_CAPABILITY
@@ -180,6 +181,19 @@ async def test_chord_waits_for_added_parts_and_can_be_sent_again() -> None:
             assert not scene.stored
             finish(scene, Context(vars(first), id="added", args=[3]))
             assert [each.args for each in take(scene)] == [[[1, 2, 3]]] * 2
+
+    await run(program)
+
+
+async def test_chord_raises_as_a_send_does_after_the_send_timeout() -> None:
+    def program(scene: Scene) -> None:
+        scene.app.conf.broker_transport_options["send_timeout"] = 0.2
+        with (
+            patch.object(scene.app.amqp.sybline_tunnel, "_attempt", side_effect=ConnectionRefusedError) as attempt,
+            pytest.raises(OperationalError, match="the chord is not sent"),
+        ):
+            chord([scene.task.s(1), scene.task.s(2)], scene.task.s()).delay()
+        assert attempt.call_count < 5
 
     await run(program)
 

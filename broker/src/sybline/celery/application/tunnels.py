@@ -7,7 +7,7 @@ from amqp import Connection, Message
 
 from sybline.amqp_codec.extensions import CALLS_EXCHANGE
 from sybline.celery.channels import uses_amqp
-from sybline.client.amqp_workers.failover import CONNECT_S, Send, SendTimeoutError
+from sybline.client.amqp_workers.failover import CONNECT_S, Send, SendTimeoutError, within_send_s
 from sybline.client.amqp_workers.tunnel import Tunnel, require_calls
 from sybline.jobs.support import UnsupportedBrokerError
 
@@ -38,7 +38,8 @@ class _KombuLink:
             raise
 
     def _open(self, timeout_s: float) -> None:
-        with Send(max(timeout_s, CONNECT_S)):  # A short wait for a result must still leave time for a login.
+        # A short wait for a result must still leave time for a login.
+        with Send(within_send_s(max(timeout_s, CONNECT_S))):
             self._connection = self._kombu.ensure_connection(max_retries=0, reraise_as_library_errors=False).connection
             self._channel = self._connection.channel()
         self.address: str = self._connection.address

@@ -80,6 +80,11 @@ def is_follow_up() -> bool:
     return (send := current_send.get()) is not None and send.continues_job
 
 
+def within_send_s(seconds: float) -> float:
+    """Return a time that ends with the current send at the latest, or raise SendTimeoutError if that has ended."""
+    return seconds if (send := current_send.get()) is None else min(seconds, send.remaining_s())
+
+
 def shortest(timeout_s: float | None, limit_s: float) -> float | None:
     """Return a library's timeout, for which None is infinite, within a limit."""
     return limit_s if limit_s < (timeout_s or math.inf) else timeout_s

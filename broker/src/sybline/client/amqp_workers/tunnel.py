@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 from google.protobuf.message import Message
 
 from sybline.amqp_codec.extensions import CALL_SUCCEEDED_CODE, CALLS_CAPABILITY
-from sybline.client.amqp_workers.failover import RESPONSE_S, avoid, raise_if_stopping
+from sybline.client.amqp_workers.failover import RESPONSE_S, avoid, raise_if_stopping, within_send_s
 from sybline.v1.results_pb2 import CallFailure
 
 CALL_S: Final = 60.0
@@ -67,9 +67,9 @@ class Tunnel:
 
         Raises:
             CallRejectedError: it has had no effect.
-            ConnectionError: no member has completed it in time. It may have had its effect.
+            ConnectionError: no member has completed it in time, or within the current send. It may have had its effect.
         """
-        body, ends_s, pause_s = request.SerializeToString(), monotonic() + timeout_s, _FIRST_PAUSE_S
+        body, ends_s, pause_s = request.SerializeToString(), monotonic() + within_send_s(timeout_s), _FIRST_PAUSE_S
         while True:
             try:
                 within_s = max(_ATTEMPT_S_MIN, min(RESPONSE_S, ends_s - monotonic()))

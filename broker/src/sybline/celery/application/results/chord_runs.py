@@ -7,6 +7,7 @@ result, which adds one to the run's counter. The sender adds `_FULL` less the si
 import json
 import logging
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -14,11 +15,13 @@ from celery import states
 from celery.backends.base import Backend
 from celery.exceptions import ChordError
 from celery.result import ResultSet
+from kombu.exceptions import OperationalError
 from kombu.utils.uuid import uuid
 
+from sybline.celery.application.connections import new_send
 from sybline.celery.application.results.storing import list_queues, route_first_task, store_in_any
 from sybline.celery.application.senders.task_headers import sending_once, sent_chord
-from sybline.client.amqp_workers.failover import is_follow_up
+from sybline.client.amqp_workers.failover import SendTimeoutError, is_follow_up
 from sybline.client.amqp_workers.results import ResultStore
 from sybline.v1.results_pb2 import NewResult, Result
 
@@ -53,8 +56,23 @@ class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
         super().__init__(*values, **options)
         self._unsized: dict[str, tuple[Any, Any]] = {}  # The headers that are generators, and their bodies.
 
+    @contextmanager
+    def _sending(self) -> Iterator[None]:
+        """Give a sender's calls the deadline and the error of a send. In a worker, they may follow a job."""
+        if is_follow_up() or self.app.current_worker_task is not None:
+            yield
+            return
+        try:
+            with new_send(self.app.conf.broker_transport_options):
+                yield
+        except (ConnectionError, SendTimeoutError) as error:
+            raise OperationalError(f"the chord is not sent: {error}") from error
+
     def apply_chord(self, header_result_args: Any, body: Any, **_: Any) -> None:
-        group_id, results = header_result_args[:2]
+        with self._sending():
+            self._store_head(*header_result_args[:2], body=body)
+
+    def _store_head(self, group_id: str, results: Any, *, body: Any) -> None:
         # A task that runs twice sends the chord that follows it twice. That must stay one run.
         is_repeatable = is_follow_up() or self.app.current_worker_task is not None
         name = f"chord:{group_id}:{'' if is_repeatable else uuid()}"
@@ -69,7 +87,8 @@ class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
     def set_chord_size(self, group_id: str, _size: int) -> None:
         """Celery calls this before it sends the last part, and also for a group inside a part, which is not meant."""
         if group_id in self._unsized:
-            self._store_size(group_id, *self._unsized[group_id])
+            with self._sending():
+                self._store_size(group_id, *self._unsized[group_id])
             self._unsized.pop(group_id, None)
 
     def _store_size(self, group_id: str, results: Iterable[Any], body: Any) -> None:
