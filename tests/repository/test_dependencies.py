@@ -41,6 +41,7 @@ OPTIONAL_IMPORTS = (
     ("sybline.celery.application.chords", "django"),  # Only with the result backend that needs it.
     ("sybline.celery.application.chords", "django_celery_results"),
     ("sybline.celery.application.chords", "sqlalchemy"),
+    ("sybline.dramatiq.cancelling", "gevent"),  # Only in a worker that runs on it.
 )
 
 

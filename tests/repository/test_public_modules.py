@@ -19,7 +19,7 @@ PINNED = {
     "sybline.celery": "BatchReport BatchTask UnsupportedBrokerError batch setup",
     "sybline.celery.beat": "Scheduler",
     "sybline.django": "DummyBackend ImmediateBackend SyblineBackend",
-    "sybline.dramatiq": "JobMiddleware SyblineBroker UnsupportedBrokerError",
+    "sybline.dramatiq": "JobCancelled JobMiddleware SyblineBroker UnsupportedBrokerError",
     "sybline.taskiq": "DuplicateJobError JobCancelledError SyblineBroker WorkerLostError",
     "sybline.tracing": "instrument uninstrument",
     "sybline.testing": "broker",
