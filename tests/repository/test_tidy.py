@@ -209,6 +209,10 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/application/workers/consuming.py",  # Likewise.
         "broker/src/sybline/django/running.py",  # It records the error of a task, and raises it again.
         "broker/src/sybline/dramatiq/broker.py",  # It drops the connection of an interrupted send, and raises again.
+        "broker/src/sybline/dramatiq/tunnels.py",  # Likewise.
+        "broker/src/sybline/client/amqp_workers/tunnel.py",  # Likewise.
+        "broker/src/sybline/dramatiq/results.py",  # It stores the error of an encoder as the result.
+        "broker/src/sybline/celery/revocations/worker.py",  # It logs the error, and retries.
         "broker/src/sybline/dramatiq/job_ends.py",  # It logs the error of a hook, as dramatiq does.
         "broker/src/sybline/dramatiq/orphans.py",  # It logs the error of a backend.
         "broker/src/sybline/taskiq/orphans.py",  # Likewise.

@@ -2,11 +2,20 @@
 
 import asyncio
 import os
+import re
 import subprocess
 
 import sybline
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
-from tests.support.waiting import wait_until
+from tests.support.waiting import HANG_S, wait_until
+
+COMMAND = re.compile(r"^  sybline (recover .*--i-accept-data-loss \w+)$", re.MULTILINE)
+
+
+def recover(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [str(SYBLINE), "recover", *arguments], capture_output=True, text=True, timeout=HANG_S, check=False
+    )
 
 
 def bodies(queue, numbers=range(5)):

@@ -4,9 +4,7 @@ import asyncio
 import base64
 import contextlib
 import json
-import re
 import shutil
-import subprocess
 from pathlib import Path
 
 import grpc
@@ -21,19 +19,13 @@ from tests.support.admin_cli import members, membership, run_members
 from tests.support.backups import Store, succeeded
 from tests.support.channels import open_channel
 from tests.support.client import logged_in
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, SYBLINE, Cluster, Member
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, CHANNEL_OPTIONS, Cluster, Member
+from tests.support.repairs import COMMAND, recover
 from tests.support.waiting import HANG_S, wait_until
 
 pytestmark = pytest.mark.integration
 
 MESSAGES = 300
-COMMAND = re.compile(r"^  sybline (recover .*--i-accept-data-loss \w+)$", re.MULTILINE)
-
-
-def recover(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [str(SYBLINE), "recover", *arguments], capture_output=True, text=True, timeout=HANG_S, check=False
-    )
 
 
 async def publish(member: Member) -> None:

@@ -8,12 +8,11 @@ import shlex
 import pytest
 
 from sybline.v1 import queues_pb2 as pb
-from tests.integration.cluster.test_recovery import COMMAND, recover
 from tests.support.absences import installs
 from tests.support.admin_cli import members
 from tests.support.cluster import STEADY, Cluster
 from tests.support.preloaded import SMALL_FILES
-from tests.support.repairs import connect, reaches, run
+from tests.support.repairs import COMMAND, connect, reaches, recover, run
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long_form]

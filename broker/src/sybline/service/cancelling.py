@@ -66,7 +66,7 @@ class Cancelling:
         job_ids = {hash_key(call.caller.vhost, each): each for each in request.job_ids}
         digests = [*job_ids, *(identity.hash_stamp(call.caller.vhost, each) for each in request.stamps)]
         audit = ScanAudit({"job_ids": request.job_ids[:_AUDITED_MAX], "stamps": request.stamps[:_AUDITED_MAX]})
-        change = Change(self, call, pb.CancelJobsResponse(), terminate=request.terminate, audit=audit)
+        change = CancelCall(self, call, pb.CancelJobsResponse(), terminate=request.terminate, audit=audit)
         wanted = set(digests)
         await change.search(digests, lambda job, _: not wanted.isdisjoint(job.digests), job_ids, has_rows=False)
         await change.stop_cancelled(request.job_ids)
@@ -75,7 +75,7 @@ class Cancelling:
     async def cancel_waiting(self, call: Call, name: str, key_digest: bytes) -> int:
         """Cancel the waiting jobs with a unique key, and return how many there were."""
         await self.gate.catch_up(call)
-        change, before = Change(self, call, pb.CancelJobsResponse(), terminate=False), -1
+        change, before = CancelCall(self, call, pb.CancelJobsResponse(), terminate=False), -1
         while before < change.response.cancelled:
             before, queue = change.response.cancelled, call.caller.queue_key(name)
             await change.cancel_messages(name, list(self.machine().list_waiting_with_key(queue, key_digest)))
@@ -134,7 +134,7 @@ def _describe(name: str, hits: Hits, job_ids: Mapping[bytes, str]) -> _Described
     }
 
 
-class Change:
+class CancelCall:
     """The commands of one call."""
 
     def __init__(
@@ -153,7 +153,9 @@ class Change:
         reply = await self._commit(jobs)
         # A running job publishes its retry before its ack. That is no further job.
         if running := {jobs[number].found.digest for number, _ in reply.holders} - {b""}:
-            retries = Change(cancelling, call, pb.CancelJobsResponse(), terminate=self._terminate, audit=self._audit)
+            retries = CancelCall(
+                cancelling, call, pb.CancelJobsResponse(), terminate=self._terminate, audit=self._audit
+            )
             await retries.search(
                 sorted(running), lambda job, row: job.id in running and identity.is_retry(row.bodies, row.headers), {}
             )

@@ -8,7 +8,7 @@ from sybline.jobs.origins import origin_of
 from sybline.v1 import queues_pb2 as pb
 from tests.support.amqp import Amqp, Channel
 from tests.unit.broker.amqp.steps import counts, take, until, with_queue
-from tests.unit.broker.amqp.test_resuming import connect
+from tests.unit.broker.amqp.worker_connections import connect
 
 
 async def send(member: Amqp, count: int, **headers: object) -> None:

@@ -26,14 +26,7 @@ from tests.unit.broker.amqp.steps import (
     until,
     with_queue,
 )
-
-RESUME, SECRET = "amq.sybline.resume", "0123456789abcdef"
-
-
-async def connect(member: Amqp, number: int, user: str = ADMIN, secret: str = SECRET, **arguments: Any) -> Channel:
-    channel = await member.channel(user, properties={"sybline.resume": {"worker": secret, "connection": number}})
-    await channel.call("queue.declare", queue=RESUME, passive=True, arguments=arguments)
-    return channel
+from tests.unit.broker.amqp.worker_connections import RESUME, SECRET, connect
 
 
 async def start_jobs(member: Amqp, *bodies: bytes, **arguments: Any) -> tuple[Channel, list[Method]]:

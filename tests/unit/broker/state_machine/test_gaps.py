@@ -18,7 +18,7 @@ from tests.support.command_log import build_log
 from tests.support.queue_definitions import stream_declaration
 from tests.support.replicas import Replicas, batch, frame, header_set, reason_of
 from tests.support.schedules import occurrence
-from tests.unit.broker.state_machine.test_results import find, storing
+from tests.unit.broker.state_machine.result_steps import find, storing
 
 
 class Log(Replicas):

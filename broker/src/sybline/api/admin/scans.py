@@ -19,7 +19,7 @@ from sybline.api.admin.streams import StreamAdministration
 from sybline.api.convert import read_session_id
 from sybline.service.audit import ScanAudit
 from sybline.service.call import Call
-from sybline.service.cancelling import Change
+from sybline.service.cancelling import CancelCall
 from sybline.service.error_mapping import rejection_error
 from sybline.service.errors import TrustedText
 from sybline.service.job_states import POSSIBLE_STATES, RUNNING, WAITING
@@ -153,7 +153,7 @@ class ScanMethods:
         if scan.is_stream:
             raise rejection_error(Rejected(Reason.NOT_FOR_STREAMS, request.name, ("cancelling",)))
         response, audited = pb.CancelMatchingResponse(), ScanAudit(wanted.describe())
-        change = Change(self._cancelling, call, response, terminate=request.terminate, audit=audited)
+        change = CancelCall(self._cancelling, call, response, terminate=request.terminate, audit=audited)
         if wanted.job_id and wanted.job_state in ("", RUNNING) and not request.cursor:
             await change.stop_cancelled([wanted.job_id], request.name)
         with self._scanner.admit():

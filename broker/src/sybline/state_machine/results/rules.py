@@ -14,7 +14,7 @@ from sybline.state_machine.permissions.access import authenticate, decide, decid
 from sybline.state_machine.permissions.messages import UseJobs
 from sybline.state_machine.queues.structures.key_table import END
 from sybline.state_machine.replies import AnyReply, Moved, ResultsStored
-from sybline.state_machine.results.table import HASH_BYTES, NO_COUNTER, PREFIX_BYTES, Row, hash_owner
+from sybline.state_machine.results.table import HASH_BYTES, NO_COUNTER, PREFIX_BYTES, ResultRow, hash_owner
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import account_of
 from sybline.util.ranges import Range, join_ranges
@@ -43,16 +43,16 @@ class FoundResult(NamedTuple):
     cancelled_by: str = ""
 
 
-def _kept_until_ms(state: State, row: Row) -> int:
+def _kept_until_ms(state: State, row: ResultRow) -> int:
     counter = None if row.counter == NO_COUNTER else state.results.find_own(row.counter, row.owner)
     return row.expires_ms if counter is None else max(row.expires_ms, counter.expires_ms)
 
 
-def _is_kept(state: State, row: Row, now_ms: int) -> bool:
+def _is_kept(state: State, row: ResultRow, now_ms: int) -> bool:
     return row.expires_ms > now_ms or state.is_expiry_suspended or _kept_until_ms(state, row) > now_ms
 
 
-def _may_replace(earlier: Row, origin: int, rank: int, *, keeps_first: bool = False) -> bool:
+def _may_replace(earlier: ResultRow, origin: int, rank: int, *, keeps_first: bool = False) -> bool:
     if origin and earlier.number and origin != earlier.number:
         return origin > earlier.number
     return rank > earlier.rank or (rank == earlier.rank and not keeps_first)
@@ -83,7 +83,7 @@ def _is_valid(write: ResultWrite) -> bool:
     return has_hashes and has_numbers and Rank.RUNNING <= write.rank <= Rank.SUCCEEDED
 
 
-def _find_kept(state: State, hashed: bytes, owner: bytes) -> Row | None:
+def _find_kept(state: State, hashed: bytes, owner: bytes) -> ResultRow | None:
     """Return a queue's row, or remove it if it has expired."""
     row = state.results.find_own(hashed, owner)
     if row is None or _is_kept(state, row, state.timer_ms):
@@ -100,7 +100,7 @@ def _store(state: State, vhost: int, write: ResultWrite, position: int, size: in
     is_newest = earlier is None or _may_replace(earlier, origin, write.rank, keeps_first=write.keeps_first)
     if is_stored := is_newest and not is_blocked:
         link = write.counter[:PREFIX_BYTES] or NO_COUNTER
-        row = Row(2 * position, write.hashed, owner, expires_ms, origin, link, size, write.rank)
+        row = ResultRow(2 * position, write.hashed, owner, expires_ms, origin, link, size, write.rank)
         table.append(row if origin or earlier is None else row._replace(number=earlier.number), (vhost, write.queue))
         if earlier is not None:
             table.remove(earlier)
@@ -111,7 +111,7 @@ def _store(state: State, vhost: int, write: ResultWrite, position: int, size: in
     count = (0 if counter is None else counter.number) + (write.add if earlier is None and is_stored else 0)
     count = max(-_COUNT_MAX, min(count, _COUNT_MAX))
     if counter is None:
-        row = Row(2 * position + 1, write.counter, owner, expires_ms, count, NO_COUNTER, 0, 0)
+        row = ResultRow(2 * position + 1, write.counter, owner, expires_ms, count, NO_COUNTER, 0, 0)
         table.append(row, (vhost, write.queue))
     else:
         table.update(counter._replace(number=count, expires_ms=max(counter.expires_ms, expires_ms)))
@@ -127,7 +127,7 @@ def decide_forget_results(state: State, _meta: Meta, command: ForgetResults) -> 
     return lambda: Moved(_remove(state, sorted(rows)))
 
 
-def _remove(state: State, rows: list[Row]) -> int:
+def _remove(state: State, rows: list[ResultRow]) -> int:
     for row in rows:
         state.results.remove(row)
     return len(rows)

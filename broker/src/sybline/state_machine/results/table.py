@@ -49,7 +49,7 @@ def hash_owner(owner: Owner) -> bytes:
     return hash_key(*owner, b"queue")[:8]
 
 
-class Row(NamedTuple):
+class ResultRow(NamedTuple):
     """A result, or a counter."""
 
     slot: int  # Twice the position of the store that has made it, plus one for a counter.
@@ -81,11 +81,11 @@ class _Chunk(Paged):
     def slot(self, at: int) -> int:
         return int(_SLOT.unpack_from(self.data, at * _ROW.size)[0])
 
-    def row(self, at: int) -> Row:
-        return Row(*_ROW.unpack_from(self.data, at * _ROW.size))
+    def row(self, at: int) -> ResultRow:
+        return ResultRow(*_ROW.unpack_from(self.data, at * _ROW.size))
 
-    def rows(self) -> list[Row]:
-        return list(map(Row._make, _ROW.iter_unpack(self.packed)))
+    def rows(self) -> list[ResultRow]:
+        return list(map(ResultRow._make, _ROW.iter_unpack(self.packed)))
 
     def extend(self, packed: bytes, due_ms: int) -> None:
         self.mark_dirty()
@@ -128,12 +128,12 @@ class ResultTable:
     def __len__(self) -> int:
         return self.rows_in.total()
 
-    def find(self, hashed: bytes) -> list[Row]:
+    def find(self, hashed: bytes) -> list[ResultRow]:
         """Return the rows of all queues with this hash or prefix, oldest first."""
         places = [self._locate(*each) for each in self._lookup.find(hashed[:PREFIX_BYTES])]
         return [row for number, at in places if (row := self._chunks[number].row(at)).hashed.startswith(hashed)]
 
-    def find_own(self, hashed: bytes, owner: bytes) -> Row | None:
+    def find_own(self, hashed: bytes, owner: bytes) -> ResultRow | None:
         """Return one queue's row with this hash or prefix."""
         return next((each for each in self.find(hashed) if each.owner == owner), None)
 
@@ -143,7 +143,7 @@ class ResultTable:
             return number, guess
         return number, bisect_left(range(chunk.count), slot, key=chunk.slot)
 
-    def values_between(self, start: int, end: int) -> Iterator[Row]:
+    def values_between(self, start: int, end: int) -> Iterator[ResultRow]:
         """Yield the rows whose values are at the log positions [start, end), in order."""
         number, first = self._locate(2 * start) if self._chunks else (0, 0)
         for chunk in islice(self._chunks, number, None):
@@ -159,7 +159,7 @@ class ResultTable:
         return None if self._due_ms == _NEVER else self._due_ms
 
     # --- mutations ---
-    def append(self, row: Row, owner: Owner) -> None:
+    def append(self, row: ResultRow, owner: Owner) -> None:
         """Add a row with the highest slot."""
         if row.owner not in self.owners:
             self.owners.put(row.owner, owner)
@@ -171,11 +171,11 @@ class ResultTable:
         self._due_ms = min(self._due_ms, chunk.due_ms)
         self._index(row, chunk.count - 1)
 
-    def _index(self, row: Row, place: int) -> None:
+    def _index(self, row: ResultRow, place: int) -> None:
         self._lookup.add(row.hashed[:PREFIX_BYTES], row.slot, place)
         self._count(row, 1)
 
-    def _count(self, row: Row, added: int) -> None:
+    def _count(self, row: ResultRow, added: int) -> None:
         vhost, _ = self.owners[row.owner]
         self.rows_in[vhost] += added
         self.bytes_in[vhost] += added * row.size_bytes
@@ -184,13 +184,13 @@ class ResultTable:
             del self._rows_of[row.owner]
             self.owners.remove(row.owner)
 
-    def update(self, row: Row) -> None:
+    def update(self, row: ResultRow) -> None:
         """Change the number of a row, or postpone its expiry."""
         number, at = self._locate(row.slot)
         self._chunks[number].mark_dirty()
         _ROW.pack_into(self._chunks[number].data, at * _ROW.size, *row)
 
-    def remove(self, row: Row) -> None:
+    def remove(self, row: ResultRow) -> None:
         """Remove a row."""
         number, at = self._locate(row.slot)
         chunk = self._chunks[number]
@@ -204,7 +204,7 @@ class ResultTable:
             before.extend(chunk.packed, chunk.due_ms)
             del self._chunks[number], self._starts[number]
 
-    def sweep(self, now_ms: int, kept_until_ms: Callable[[Row], int]) -> None:
+    def sweep(self, now_ms: int, kept_until_ms: Callable[[ResultRow], int]) -> None:
         """Remove the expired rows of a few chunks."""
         if self.rescan and self._chunks:
             number, at = self._locate(self.rescan)
@@ -218,7 +218,7 @@ class ResultTable:
                 self._sweep_chunk(next(each for each in self._chunks if each.due_ms <= now_ms), now_ms, kept_until_ms)
         self.rescan *= bool(self._chunks)
 
-    def _sweep_chunk(self, chunk: _Chunk, now_ms: int, kept_until_ms: Callable[[Row], int]) -> None:
+    def _sweep_chunk(self, chunk: _Chunk, now_ms: int, kept_until_ms: Callable[[ResultRow], int]) -> None:
         rows = [(row, kept_until_ms(row)) for row in chunk.rows()]
         chunk.mark_dirty()
         chunk.due_ms = min((_sweep_time(until_ms) for _, until_ms in rows if until_ms > now_ms), default=_NEVER)
