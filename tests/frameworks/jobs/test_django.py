@@ -91,6 +91,10 @@ async def test_further_arguments_work_on_the_workers_of_a_celery_application(
         program = """
 first, second, older, newer = invoice.enqueue("acme", "a"), invoice.enqueue("acme", "b"), *map(sync.enqueue, "aa")
 assert (first.is_duplicate, second.is_duplicate) == (False, True)
+try:
+    print(sync.enqueue("a", "x" * 5_000_000))
+except ValueError:  # It is too large, and replaces nothing.
+    pass
 for result in (first, second, older, newer):
     show(result)"""
         assert await lines_of(app, program) == ["READY 0", *["FAILED 0 TaskRevokedError"] * 2, "READY 0"]

@@ -65,6 +65,15 @@ def test_a_wrong_option_is_named_without_its_password(name: str, value: object, 
     assert "secret" not in problem
 
 
+def test_a_periodic_task_needs_arguments_that_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+    report = SimpleNamespace(func=lambda context, region: None, takes_context=True)
+    monkeypatch.setattr("sybline.django.options.find_task", lambda _: report)
+    entry = {"task": "shop.report", "every": "1h"}
+    schedule = {"right": entry | {"args": ["north"]}, "wrong": entry}
+    [problem] = list_problems("default", {"OPTIONS": {"url": URL, "schedule": schedule}})
+    assert problem.endswith("the entry 'wrong' is wrong: missing a required argument: 'region'")
+
+
 @pytest.mark.parametrize("params", [{}, {"OPTIONS": None}, {"OPTIONS": {"url": URL}, "QUEUES": "mail"}])
 def test_an_entry_needs_a_broker_and_a_list_of_queues(params: dict[str, object]) -> None:
     assert len(list(list_problems("default", params))) == 1

@@ -18,10 +18,11 @@ from sybline import limits
 from sybline.celery import setup
 from sybline.celery.application.senders.sending import has_setup
 from sybline.client.amqp_workers.failover import read_send_timeout
-from sybline.django.declarations import find_task
+from sybline.django.declarations import find_task, function_of
 from sybline.jobs.queue_limits import read_queue_limits
 from sybline.jobs.results import read_ttl_ms
 from sybline.util.durations import read_seconds
+from sybline.util.signatures import read_signature
 
 SETUP_OPTIONS: Final = ("history", "queue_order", "spread_unknown", "silence_timeout", "resume_grace")
 _OF_OWN_APP: Final = ("url", "send_timeout", "celery", *SETUP_OPTIONS)
@@ -63,12 +64,13 @@ def read_schedule(entries: object) -> dict[str, tuple[Any, Any, list[Any], dict[
 
 def _read_entry(entry: Any) -> tuple[Any, Any, list[Any], dict[str, Any]]:
     match {"args": [], "kwargs": {}, **entry}:
-        case {"task": str(path), "args": [*args], "kwargs": {**kwargs}, **rest} if set(rest) in ({"cron"}, {"every"}):
+        case {"task": str(path), "args": [*args], "kwargs": dict(kwargs), **rest} if set(rest) in ({"cron"}, {"every"}):
             if "every" in rest:
                 times = read_seconds("every", rest["every"], 1, limits.DELAY_MS_MAX / 1000)
             else:
                 times = crontab.from_string(" ".join(str(rest["cron"]).split()))
-            return find_task(path), times, normalize_json(args), normalize_json(kwargs)
+            read_signature(function_of(task := find_task(path))).bind(*args, **kwargs)
+            return task, times, normalize_json(args), normalize_json(kwargs)
     raise ValueError(f"it needs task and either cron or every, and may have args and kwargs; not {entry!r:.200}")
 
 

@@ -63,7 +63,7 @@ class TaskRecord:
     kwargs: dict[str, Any]
     ttl_ms: int
     run_after: str | None = None
-    debounce_key: str = ""  # Each debounced call stores this key, so one that is newer than the record has replaced it.
+    debounce_key: str = ""  # Each debounced call stores its id here. One that is newer than the record has replaced it.
     is_duplicate: bool = False
     status: str = "READY"
     enqueued_at: str = field(default_factory=_now)
@@ -115,9 +115,9 @@ class Records:
     def add(self, record: TaskRecord, delay_ms: int) -> None:
         """Store the record of a call that is about to be sent."""
         waiting_ms = record.ttl_ms if record.debounce_key else max(record.ttl_ms, _UNFINISHED_MS)
-        own = _pack(record, delay_ms + waiting_ms)
-        marks = [NewResult(queue=own.queue, key=key, ttl_ms=own.ttl_ms) for key in [record.debounce_key] if key]
-        self._results.store(*marks, own, timeout_s=self._timeout_s)
+        own, mark = _pack(record, delay_ms + waiting_ms), record.debounce_key
+        marks = [NewResult(queue=own.queue, key=mark, value=record.id.encode(), ttl_ms=own.ttl_ms)] if mark else []
+        self._results.store(own, *marks, timeout_s=self._timeout_s)  # A record that is rejected replaces no call.
 
     def save(self, record: TaskRecord, origin: int = 0, delay_ms: int = 0) -> bool:
         """Store a later state. Return False if it does not count, because the task has been cancelled or has ended."""
@@ -138,7 +138,7 @@ class Records:
         record = TaskRecord(**{each.name: stored[each.name] for each in fields(TaskRecord) if each.name in stored})
         if record.status == "READY" and (mark := record.debounce_key):
             newest = self._results.get([mark], queue=record.queue, timeout_s=self._timeout_s).get(mark)
-            if newest is not None and newest.revision > found[key].revision:
+            if newest is not None and newest.value != job_id.encode() and newest.revision > found[key].revision:
                 return record, record.failed(TaskRevokedError("replaced by a newer call of this debounced task"))
         return record, _apply_outcome(record, found.get(job_id))
 

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -79,8 +80,8 @@ class _Runner(Task):  # type: ignore[misc]  # celery is not checked
 
 
 def _is_shutdown(error: BaseException) -> bool:
-    """At a signal, the process of a pool exits with a negative status."""
-    is_signal = isinstance(error, SystemExit) and isinstance(error.code, int) and error.code < 0
+    """At a signal, the process of a pool exits with the signal's number minus 256."""
+    is_signal = isinstance(error, SystemExit) and error.code in range(-255, signal.NSIG - 256)
     return is_signal or isinstance(error, KeyboardInterrupt | WorkerShutdown | WorkerTerminate)
 
 

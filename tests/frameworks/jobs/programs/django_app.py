@@ -55,7 +55,7 @@ def name_current_app():
 
 @task
 def fail():
-    raise LookupError("no such account") if not os.path.exists("fixed") else SystemExit("again")
+    raise LookupError("no such account") if not os.path.exists("fixed") else SystemExit(-1)
 
 
 @task(takes_context=True)
@@ -77,8 +77,8 @@ def invoice(account, text=""):
     return text
 
 
-@task(**further(debounce="1h"))
-def sync(account):
+@task(**further(debounce="1h", unique=["account"]))
+def sync(account, text=""):
     return account
 
 
