@@ -25,8 +25,9 @@ def test_parent_of_a_prefork_pool_finds_the_frames_that_its_child_does() -> None
 
 
 @pytest.mark.parametrize("own", ["/app/shop/tasks.py", f"{SITE}/shop/tasks.py", "C:\\app\\shop\\tasks.py"])
-def test_frames_of_runners_libraries_and_python_are_left_out(own: str) -> None:
-    paths = [f"{SITE}/celery/app/trace.py", own, f"{SITE}/requests/api.py", "<string>", "/usr/lib/python3.13/ssl.py"]
+@pytest.mark.parametrize("runner", ["celery/app/trace.py", "taskiq/receiver/receiver.py"])
+def test_frames_of_runners_libraries_and_python_are_left_out(own: str, runner: str) -> None:
+    paths = [f"{SITE}/{runner}", own, f"{SITE}/requests/api.py", "<string>", "/usr/lib/python3.13/ssl.py"]
     assert add_frames("E", [Frame(each, 7, "f") for each in paths]) == "E\n  at shop/tasks.py:7 in f"
 
 

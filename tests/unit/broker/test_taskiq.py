@@ -111,6 +111,18 @@ async def test_result_that_cannot_be_stored_fails_its_job(broker):
         assert "serialize" in (await wait_for_failed(broker)).error
 
 
+async def test_error_that_cannot_be_stored_is_cut(broker):
+    class Small(InmemoryResultBackend):
+        async def set_result(self, task_id, result):
+            if len(str(result.error)) > 10_000:
+                raise ValueError("too large")
+            await super().set_result(task_id, result)
+
+    async with working(broker.with_result_backend(Small())):
+        sent = await broker.task("job")(lambda: {}["x" * 20_000]).kiq()
+        assert str((await result_of(sent)).error).startswith("KeyError: 'xxx")
+
+
 async def test_job_waits_for_a_result_backend_that_is_down(broker):
     class Flaky(InmemoryResultBackend):
         async def set_result(self, task_id, result):
@@ -171,12 +183,20 @@ async def test_shared_task_has_its_options(broker, monkeypatch):
     assert [each.group for each in await list_jobs(broker)] == ["a", "b"]
 
 
+async def test_label_that_is_none_is_not_given(broker):
+    job = broker.task("job", tenant="account")(lambda account: None)
+    await job.kicker().with_labels(tenant=None, queue_name=None, delay=None, priority=None).kiq("acme")
+    await job.kicker().with_labels(tenant="None").kiq("acme")
+    assert {(each.state, each.group) for each in await list_jobs(broker)} == {("waiting", "acme"), ("waiting", "None")}
+
+
 async def test_wrong_options_are_named(broker):
     with pytest.raises(ValueError, match="tenant names 'acount'"):
         broker.task(tenant="acount")(lambda account: None)
-    with pytest.raises(SendTaskError) as raised:
-        await broker.task("job")(lambda: None).kicker().with_labels(unique=True).kiq()
-    assert "option of the task" in str(raised.value.__cause__)
+    for label, text in {"unique": "option of the task", "delay": "job: the label delay must be a number"}.items():
+        with pytest.raises(SendTaskError) as raised:
+            await broker.task("job")(lambda: None).kicker().with_labels(**{label: "soon"}).kiq()
+        assert text in str(raised.value.__cause__)
 
 
 @pytest.mark.parametrize("ack_type", ["when_saved", "when_received"])

@@ -107,30 +107,31 @@ class SyblineBroker(AsyncBroker):
 
     # --- sending ---
     async def kick(self, message: BrokerMessage) -> None:
-        queue, outgoing = message.labels.get("queue_name") or self.queue, prepare(self, message)
+        outgoing = prepare(self, message, self.queue)
         if (run := find_run(message.task_id)) is not None:
             if error := self.describe(run.error):
                 outgoing.headers[ERROR_HEADER] = error
-            await self.send_follow_up(queue, message.message, outgoing)
+            await self.send_follow_up(message.message, outgoing)
             run.is_retried = True
-        elif (skipped := await self._publish(self.client.publish, queue, message.message, outgoing)) is not None:
+        elif (skipped := await self._publish(self.client.publish, message.message, outgoing)) is not None:
             await self._end_duplicate(message.task_id, skipped)
 
-    async def send_follow_up(self, queue: str, body: bytes, outgoing: Outgoing) -> None:
+    async def send_follow_up(self, body: bytes, outgoing: Outgoing) -> None:
         """Publish a message that takes the place of a delivered job, and so has no deadline."""
-        send = partial(self._publish, self._open().follow_ups.publish, queue, body, outgoing)
+        send = partial(self._publish, self._open().follow_ups.publish, body, outgoing)
         await outlast_outage(send, "A job cannot end until the broker has room for its retry")
 
     async def _publish(
-        self, publish: Callable[..., Awaitable[Skipped | None]], queue: str, body: bytes, outgoing: Outgoing
+        self, publish: Callable[..., Awaitable[Skipped | None]], body: bytes, outgoing: Outgoing
     ) -> Skipped | None:
+        queue, headers, options = outgoing
         try:
-            skipped = await publish(queue, body, outgoing.headers, **outgoing.options)
+            skipped = await publish(queue, body, headers, **options)
         except PublishError as error:
             if error.reason not in NO_ROUTE:
                 raise
             await self._configure(pb.ConfigureQueueRequest(name=queue, job_defaults=True))
-            skipped = await publish(queue, body, outgoing.headers, **outgoing.options)
+            skipped = await publish(queue, body, headers, **options)
         if skipped is not None and queue in skipped.full:
             raise PublishError(f"the queue {queue} is full", "QUEUE_FULL", retryable=True)
         return skipped if skipped is not None and queue in skipped.duplicate_in else None

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from taskiq import AsyncBroker, AsyncTaskiqDecoratedTask, BrokerMessage
+from taskiq.labels import LabelType
 from taskiq_dependencies import DependencyGraph
 
 from sybline.amqp_codec.properties import GROUP_HEADER, UNIQUE_KEY_HEADER, UNIQUE_RETRY_HEADER
@@ -22,14 +23,15 @@ _COUNTERS: Final = (TASKIQ.retries, "X-Taskiq-requeue")  # The labels of the ret
 class Outgoing(NamedTuple):
     """What a publish needs beside its body."""
 
+    queue: str
     headers: dict[str, str | bytes]
     options: PublishKeywords
 
     @classmethod
-    def of(cls, headers: Mapping[str, object], options: PublishKeywords) -> "Outgoing":
+    def of(cls, queue: str, headers: Mapping[str, object], options: PublishKeywords) -> "Outgoing":
         """Convert AMQP's typed headers, as `jobs/` builds them."""
         texts = {key: v if isinstance(v, bytes) else "true" if v is True else str(v) for key, v in headers.items()}
-        return cls(texts, options)
+        return cls(queue, texts, options)
 
 
 class JobTask(AsyncTaskiqDecoratedTask[Any, Any]):
@@ -61,35 +63,50 @@ def _list_dependencies(function: Callable[..., Any]) -> list[Any]:
     return next((found for user, found in graph.dependencies.items() if user.dependency is function), [])
 
 
-def prepare(broker: AsyncBroker, message: BrokerMessage) -> Outgoing:
+def prepare(broker: AsyncBroker, message: BrokerMessage, default_queue: str) -> Outgoing:
     """Return how a job is published, or raise TypeError or ValueError for a label or an argument that does not fit."""
-    name, labels = message.task_name, message.labels
+    name, labels = message.task_name, _read_labels(broker, message)
     # Labels that are named like AMQP's headers mean the same as with taskiq-aio-pika.
     headers: dict[str, Any] = {key: value for key, value in labels.items() if key.startswith("x-")}
     headers |= {TASKIQ.name: name, TASKIQ.id: message.task_id}
     if retries := sum(read_counter(str(labels.get(each, ""))) for each in _COUNTERS):
         headers[TASKIQ.retries] = retries
-    delay_s = float(labels.get("delay", 0))
+    delay_s = _read_number(name, labels, "delay")
     if (run := find_run(message.task_id)) is not None:
         headers |= {key: value for key, value in run.message.headers.items() if key in KEY_HEADERS}
         headers |= {LINEAGE_HEADER: run.origin, GROUP_HEADER: run.message.group}
         if UNIQUE_KEY_HEADER in headers:
             headers[UNIQUE_RETRY_HEADER] = True
     else:
-        own, labels = _find_options(broker, message)
+        own, labels = _find_options(broker, name, labels)
         headers |= _build_headers(broker, message, own, labels)
         if own is not None and "delay" not in labels:
             delay_s = own.debounce_s
     options: PublishKeywords = {"group": headers.pop(GROUP_HEADER), "delay": to_delay_ms(name, delay_s) / 1000}
     if "priority" in labels:
-        options["priority"] = int(labels["priority"])
-    return Outgoing.of(headers, options)
+        options["priority"] = int(_read_number(name, labels, "priority"))
+    return Outgoing.of(labels.get("queue_name") or default_queue, headers, options)
 
 
-def _find_options(broker: AsyncBroker, message: BrokerMessage) -> tuple[JobOptions | None, dict[str, Any]]:
+def _read_labels(broker: AsyncBroker, message: BrokerMessage) -> dict[str, Any]:
+    """Leave out those that were None, which taskiq has made a text. Only a tenant may really have that name."""
+    labels = {key: value for key, value in message.labels.items() if value != "None"}
+    if message.labels.get("tenant") == "None":
+        types = broker.formatter.loads(message.message).labels_types or {}
+        labels |= {} if types.get("tenant") == LabelType.ANY else {"tenant": "None"}
+    return labels
+
+
+def _read_number(job: str, labels: Mapping[str, Any], name: str) -> float:
+    try:
+        return float(labels.get(name, 0))
+    except ValueError:
+        raise ValueError(f"{job}: the label {name} must be a number, not {labels[name]!r:.60}") from None
+
+
+def _find_options(broker: AsyncBroker, name: str, labels: dict[str, Any]) -> tuple[JobOptions | None, dict[str, Any]]:
     """Return the options of a job's task, and the labels that are not among those."""
-    task, labels = broker.find_task(message.task_name), message.labels
-    if task is None or isinstance(task, JobTask):
+    if (task := broker.find_task(name)) is None or isinstance(task, JobTask):
         return None if task is None else task.job_options, labels
     # A shared task belongs to no broker, so its options are still labels. Its kicker even writes into them.
     if "job_options" not in vars(task):

@@ -19,6 +19,7 @@ from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.client.consuming.consumer import PREFETCH_MAX
 from sybline.client.consuming.message import Confirmation
 from sybline.client.errors import BrokerError
+from sybline.client.publishing.publish_options import PublishKeywords
 from sybline.jobs.cancelling import LINEAGE_HEADER
 from sybline.jobs.frameworks import TASKIQ
 from sybline.jobs.retries import read_counter
@@ -27,6 +28,7 @@ from sybline.taskiq.orphans import poll_orphans
 from sybline.taskiq.results import failed_with
 from sybline.taskiq.runs import Run, current_run, log, outlast_outage
 from sybline.taskiq.sending import Outgoing
+from sybline.util.error_texts import describe_error
 
 if TYPE_CHECKING:
     from sybline.taskiq.broker import SyblineBroker
@@ -160,8 +162,8 @@ class Worker(TaskiqMiddleware):
             raise error
         delay_s = headers.pop(DELAY_HEADER) / 1000
         headers[LINEAGE_HEADER] = run.origin
-        copy = Outgoing.of(headers, {"delay": delay_s, "group": message.group, "priority": message.priority})
-        await broker.send_follow_up(broker.queue, message.body, copy)
+        options: PublishKeywords = {"delay": delay_s, "group": message.group, "priority": message.priority}
+        await broker.send_follow_up(message.body, Outgoing.of(broker.queue, headers, options))
         return message.ack()
 
     def _on_done(self, run: Run, task: asyncio.Task[Any]) -> None:
@@ -193,11 +195,13 @@ class Worker(TaskiqMiddleware):
 
     async def _fail(self, run: Run, error: BaseException) -> None:
         """Reject a job for which the receiver has stored no result."""
-        try:
-            if run.task_id is not None:
-                await self._store(run.task_id, failed_with(error))
-        except Exception:  # noqa: BLE001 - each backend has errors of its own
-            log.exception("The failure of the job %s could not be stored", run.task_id)
+        for each in (error, RuntimeError(describe_error(error))):  # The first may be too large for the backend.
+            try:
+                if run.task_id is not None:
+                    await self._store(run.task_id, failed_with(each))
+                break
+            except Exception:  # noqa: BLE001 - each backend has errors of its own
+                log.exception("The failure of the job %s could not be stored", run.task_id)
         self._settle(run, error)
 
     async def _store(self, task_id: str, result: TaskiqResult[Any]) -> None:

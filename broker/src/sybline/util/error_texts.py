@@ -41,7 +41,7 @@ _OWN_FOLDER: Final = f"{Path(__file__).parents[1].as_posix()}/"
 _RUNNERS: Final = frozenset(
     (
         *("sybline", "celery", "billiard", "kombu", "dramatiq", "gevent", "eventlet", "asgiref", "django"),
-        *("sentry_sdk", "opentelemetry", "ddtrace", "newrelic", "wrapt", "tenacity"),
+        *("taskiq", "taskiq_dependencies", "sentry_sdk", "opentelemetry", "ddtrace", "newrelic", "wrapt", "tenacity"),
     )
 )
 
