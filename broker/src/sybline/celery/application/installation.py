@@ -1,7 +1,9 @@
 """Sets up a Celery application: its default settings, its way of sending, and the steps of its workers."""
 
 import logging
+import sys
 from functools import partial
+from importlib.util import find_spec
 from typing import Any
 
 from celery import Celery, bootsteps, signals
@@ -68,6 +70,7 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
         for task in worker.app.tasks.values():
             options_of(task)
         _name_connections(worker.app.conf, worker.hostname)
+        _remember_missing_import()
         report_etas(worker.app)
         worker.prefetch_multiplier = defaults.choose_multiplier(worker, options.get("prefetch_multiplier"))
 
@@ -85,6 +88,16 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
         warn_of_unknown_queues(worker.app)
         for text in defaults.list_voided_guarantees(worker):
             log.warning("A setting overrides sybline.celery.setup: %s", text)
+
+
+def _remember_missing_import() -> None:
+    """Keep kombu from searching for librabbitmq at each new connection.
+
+    A thread connects to store the end of a lost process, just while the pool forks its replacement. That would inherit
+    the lock of the import, and hang at its own first connection.
+    """
+    if "librabbitmq" not in sys.modules and find_spec("librabbitmq") is None:
+        sys.modules["librabbitmq"] = None  # type: ignore[assignment]  # Its import then fails without a lock.
 
 
 def _name_connections(conf: Any, name: str) -> None:
