@@ -68,6 +68,35 @@ async def test_revoked_task_ends_once_in_each_state(tmp_path: Path, monkeypatch,
     assert app.notes("errback") == [("body",)]
 
 
+SEND_WITH_LINKS = """
+(job("a", "send-canvas") | job("link") | job("later")).delay()
+(job("b", "wait") | group(job("one"), job("two"))).delay()
+(job("c", "wait") | chord([job("part"), job("other-part")], job("body"))).delay()
+job("d", "wait", link=[job("callback") | job("its-link"), job("other-callback")]).delay()
+job("e", "fail", link_error=job("errback")).delay()
+job("f", "replace").delay()
+chord([job("g", "wait") | job("last-link"), job("sibling")], job("failed-body")).delay()
+(job("kept", "wait") | group(job("kept-link"), job("revoked-link") | job("after-it"))).delay()
+"""
+
+
+async def test_nothing_follows_a_revoked_task_that_runs_on(tmp_path: Path) -> None:
+    async with serving_jobs(tmp_path, "celery_revoking") as (app, broker, _):
+        await app.run(SEND_WITH_LINKS)
+        app.start_worker(*WORKER, "-P", "threads", "-c", "9")
+        await app.wait(lambda: len(app.notes("ran")) == 9, "the tasks run")
+        await app.run("app.control.revoke([*'abcdefg', 'revoked-link'])")
+        (tmp_path / "go-on").touch()
+        ends = "('failed-body', 'kept-link', 'new-4')"
+        await app.run(f"[app.AsyncResult(each).get({HANG_S}, propagate=False) for each in {ends}]")
+        await app.wait_until_empty(broker)
+        await app.stop_worker()  # The revoked tasks have left their queue, but may still have been running.
+        assert await app.run("print_states('a link failed-body')") == "REVOKED PENDING FAILURE"
+        assert (await broker.queue_info("jobs")).ready == 0
+    ran = [*"abcdefg", "kept", "kept-link", "new-1", "new-2", "new-3", "new-4", "sibling"]
+    assert sorted(name for (name,) in app.notes("ran")) == ran
+
+
 async def test_revocation_holds_through_a_failover_and_during_an_alarm(tmp_path: Path) -> None:
     (config := tmp_path / "member.yaml").write_text("limits: {memory_high_mark_bytes: 8GiB}")
     with Cluster(tmp_path / "cluster", amqp=True, settings={"SYBLINE_CONFIG": str(config)}) as cluster:

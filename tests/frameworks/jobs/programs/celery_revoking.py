@@ -2,7 +2,7 @@
 
 import os
 
-from celery import Celery, chord, signals  # noqa: F401 - the tests' programs use it
+from celery import Celery, chord, group, signals  # noqa: F401 - the tests' programs use it
 from job_notes import note, wait_for_file
 
 import sybline.celery
@@ -19,6 +19,12 @@ def work(self, name, then=""):
         wait_for_file("go-on")
     if then == "retry":
         raise self.retry(countdown=0)
+    if then == "fail":
+        raise LookupError(name)
+    if then == "replace":
+        raise self.replace(job("replacing") | job("replacing-too"))
+    if then == "send-canvas":
+        chord([job("new-1") | job("new-2"), job("new-3")], job("new-4")).delay()
     if then == "send":
         work.apply_async(["sent-again"], task_id="sent-by-a-task", headers=self.request.headers)
 

@@ -95,6 +95,10 @@ class ClusterBackend(ChordRuns, ResultWaiting):
     def task_result_exists(self, task_id: Any) -> bool:
         return bool(self.store.get([_to_key(task_id)]))
 
+    def is_cancelled(self, task_id: Any) -> bool:
+        """Return whether the broker has cancelled a task. An earlier run that expired is revoked, but not cancelled."""
+        return any(each.status == "cancelled" for each in self.store.get([_to_key(task_id)]).values())
+
     def _forget(self, task_id: Any) -> None:
         self.store.forget([_to_key(task_id)])
 

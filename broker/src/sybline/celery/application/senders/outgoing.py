@@ -97,7 +97,17 @@ class OutgoingTask:
             return None
         is_sent_by_celery = is_follow_up() or running.name == "celery.chord_unlock"
         is_same_job = self.call.get("task_id") == request.id
-        return request if is_sent_by_celery or is_same_job or any(map(self.call.get, _CONTINUING[:-1])) else None
+        # A chain drops the keyword `parent_id`, so its first task has only the root.
+        continues = any(map(self.call.get, (*_CONTINUING[:-1], "root_id")))
+        return request if is_sent_by_celery or is_same_job or continues else None
+
+    def is_link(self) -> bool:
+        """Return whether it is a link, a callback or a replacement of its ancestor, but no retry."""
+        if (request := self.ancestor) is None or self.call.get("task_id") == request.id:
+            return False
+        # The end of a chord is a follow-up, and a part may call `add_to_chord`. Dropping either would leave it open.
+        is_own = not is_follow_up() and (not request.chord or self.call.get("replaced_task_nesting"))
+        return bool(is_own or self.call.get("parent_id") == request.id)
 
     def inherit_age(self, options: dict[str, Any]) -> dict[str, Any]:
         """Return the options with the origin and the time that tell this job from others with its id or stamp."""

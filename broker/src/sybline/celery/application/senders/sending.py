@@ -16,6 +16,7 @@ from celery._state import _task_stack
 from celery.app.amqp import task_message
 from celery.utils.imports import instantiate
 from kombu.common import Broadcast
+from kombu.utils.uuid import uuid
 
 from sybline.amqp_codec.extensions import RETURN_DUPLICATE_HEADER
 from sybline.amqp_codec.properties import UNIQUE_KEY_HEADER
@@ -30,6 +31,7 @@ from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, 
 from sybline.celery.application.senders.results import ResultSending, choose_pool
 from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.application.senders.task_headers import TaskHeaders, resend_headers
+from sybline.celery.application.workers.result_guards import outlast
 from sybline.celery.application.workers.time_limits import stopped_clock
 from sybline.celery.channels import uses_amqp
 from sybline.celery.messages import ETA_HEADER, pack_properties
@@ -110,6 +112,8 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
     settings = read_setting(app, "broker_transport_options")
     task.parent, task.waits_for_room = task.continued_request(app), task.outlasts_outage(app)
     task.ancestor = task.find_ancestor(app) if _task_stack.stack else None
+    if task.is_link() and _is_cancelled(app):
+        return app.AsyncResult(task.call.get("task_id") or uuid())  # The later links of a revoked task stay pending.
     attempts = connections.new_send(settings, continues_job=task.waits_for_room)
     token = _outgoing.set(task)
     try:
@@ -126,6 +130,15 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
         if batch_of(app, task) is None:
             task.revoke(app)
     return result
+
+
+def _is_cancelled(app: Any) -> bool:
+    """Return whether the running task stays revoked. A child process gets no notice, so it asks once for all links."""
+    backend, request = app.current_worker_task.backend, app.current_worker_task.request
+    if "sybline_is_cancelled" not in vars(request):
+        read = chords.is_in_cluster(backend) and partial(backend.is_cancelled, request.id)
+        request.sybline_is_cancelled = read and outlast(read, request.id)
+    return bool(request.sybline_is_cancelled)
 
 
 def _has_quorum_queues(app: Any) -> bool:
