@@ -62,6 +62,8 @@ async def test_running_job_is_stopped_a_prefetched_one_is_skipped_and_their_ids_
             await wait_for(lambda: jobs.started, what="the start")
             held = await asyncio.to_thread(broker.enqueue, jobs.actor.message("held").copy(queue_name="other"))
             await wait_for(worker.work_queue.qsize, what="the prefetch")
+            with pytest.raises(TypeError, match=r"in an argument of its own; not \["):
+                await jobs.cancel([held.message_id])
             await jobs.cancel(held.message_id)
             await wait_for(lambda: cancelling.is_cancelled(worker.work_queue.queue[0].message), what="the notice")
             if is_resumed:

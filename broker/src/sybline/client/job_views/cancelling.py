@@ -35,6 +35,9 @@ def build_cancel_requests(
     job_ids: Iterable[str], stamps: Mapping[str, Any] | None, *, terminate: bool
 ) -> Iterator[pb.CancelJobsRequest]:
     """Yield the requests for any number of ids and stamps."""
+    job_ids = list(job_ids)
+    if wrong := [each for each in job_ids if not isinstance(each, str)]:
+        raise TypeError(f"pass each job's id as a string, in an argument of its own; not {wrong[0]!r:.100}")
     named = [
         format_stamp(name, each)
         for name, values in (stamps or {}).items()
