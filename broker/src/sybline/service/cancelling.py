@@ -175,16 +175,19 @@ class CancelCall:
         self, digests: Sequence[bytes], accepts: Accepts, job_ids: Mapping[bytes, str], *, has_rows: bool = True
     ) -> None:
         """Cancel what the index finds. Once the rows are stored, a further round finds what has come meanwhile."""
+        known = 0  # The messages that the previous round has found. They have all left their queues, or are spared.
         for _ in range(_ROUNDS_MAX):
-            is_last = has_rows
+            is_last, indexed, present = has_rows, 0, 0
             async for found in self._cancelling.index.find(self._call, digests, _BATCH_JOBS):
                 jobs: list[_Job] = []
                 for name, hits in found.items():
                     jobs += await self._cancelling.read(self._call, name, hits, accepts, _describe(name, hits, job_ids))
                 reply = await self._commit(jobs, () if has_rows else digests)
                 has_rows, is_last = True, is_last and len(reply.numbers) == len(jobs)
-            if is_last:
+                indexed, present = indexed + sum(map(len, found.values())), present + len(jobs)
+            if is_last and indexed - present <= known:  # Otherwise one has left meanwhile, and may have moved.
                 return
+            known = indexed
         raise Overloaded("attempts to cancel jobs that keep moving between queues")
 
     async def _commit(self, jobs: Sequence[_Job], digests: Sequence[bytes] = ()) -> JobsCancelled:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from sybline import limits
 from sybline.state_machine import versions
-from sybline.state_machine.cancelling.arrivals import check_arrivals
+from sybline.state_machine.cancelling.arrivals import note_lineages
 from sybline.state_machine.commands import (
     AnyCommand,
     ConsumerBatch,
@@ -26,7 +26,7 @@ from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns, He
 from sybline.state_machine.metadata.routing import delivery_options_of, exchanges_of
 from sybline.state_machine.queues.enqueue.appending import FastPathAppender, count_fast_path_messages
 from sybline.state_machine.queues.enqueue.parts import count_messages
-from sybline.state_machine.replies import AnyReply, Enqueued, Replies
+from sybline.state_machine.replies import AnyReply, Enqueued, Rejected, Replies
 from sybline.state_machine.state import State
 
 Execute: TypeAlias = Callable[[State, Meta, AnyCommand], AnyReply]  # Decides one command and carries it out.
@@ -55,8 +55,8 @@ def decide_enqueue_batch(state: State, meta: Meta, batch: EnqueueBatch, *, execu
             else:
                 appender.flush()
                 replies.append(execute(state, replace(meta, first_number=position - first), command))
-            if state.cancellations:
-                check_arrivals(state, command, replies[-1], position, appender.flush)
+            if state.cancellations and not isinstance(replies[-1], Rejected):
+                note_lineages(state, command, position)
             position += abs(count)
         appender.flush()
         return Replies(tuple(replies))

@@ -13,7 +13,7 @@ from sybline import limits
 from sybline.state_machine import batches, commands, versions
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, lease_sessions, login, permission_admin, restore
-from sybline.state_machine.cancelling.arrivals import check_arrivals
+from sybline.state_machine.cancelling.arrivals import note_lineages
 from sybline.state_machine.cancelling.orphans import decide_claim_cancelled, list_bodies
 from sybline.state_machine.cancelling.reads import CancellationReads
 from sybline.state_machine.cancelling.rules import decide_cancel_jobs
@@ -291,8 +291,8 @@ class StateMachine(
             if first is not None:
                 return first
         reply = batches.append_unbatched(state, meta, command) or _execute(state, meta, command)
-        if state.cancellations and isinstance(command, commands.Enqueue):
-            check_arrivals(state, command, reply, meta.index * limits.BATCH_MESSAGES_MAX, lambda: None)
+        if state.cancellations and isinstance(command, commands.Enqueue) and not isinstance(reply, Rejected):
+            note_lineages(state, command, meta.index * limits.BATCH_MESSAGES_MAX)
         if state.overflowed:
             dead_letters.dead_letter_overflow(state, batches.count_published(command))
         if is_numbered:

@@ -64,6 +64,26 @@ async def test_search_continues_over_several_calls(broker, monkeypatch):
     assert (await broker.cancel_jobs("a")).cancelled == 1
 
 
+async def test_job_that_moves_during_each_of_two_searches_is_cancelled(broker, monkeypatch):
+    catch_up, moves = job_index.JobIndex.catch_up, []
+    await broker.create_queue("next")
+    await send(broker, "a")
+
+    async def discard():
+        async with broker.consume("q") as consumer:
+            await (await consumer.receive()).reject()
+
+    async def index_and_move(*arguments):
+        index = await catch_up(*arguments)
+        if moves:
+            await moves.pop(0)()
+        return index
+
+    moves += discard, lambda: broker.redrive_jobs("q-dlq", to="next", job="shop.invoice")
+    monkeypatch.setattr(job_index.JobIndex, "catch_up", index_and_move)
+    assert ((await broker.cancel_jobs("a")).cancelled, moves) == (1, [])
+
+
 async def test_dry_run_and_count_change_no_more_than_they_say(broker, typed):
     for each in "abc":
         await send(broker, each)

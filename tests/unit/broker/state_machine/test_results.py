@@ -103,3 +103,17 @@ def test_table_agrees_with_a_dict_while_its_chunks_fill_merge_and_expire(seed, m
     check_live_bodies(log.machine)
     log.tick(300_000)
     assert log.machine.count_results() == (0, 0)
+
+
+def test_store_reads_few_rows_of_the_other_queues_with_its_key(monkeypatch):
+    log, read, row = ReplicatedScript(), [], table._Chunk.row
+    for number in range(40):
+        store(log, "job", Rank.FAILED, queue=f"q{number}")
+    results = log.machine._state.results
+    monkeypatch.setattr(table._Chunk, "row", lambda *values: read.append(values) or row(*values))
+    assert results.find_own(hash_key(0, "job"), table.hash_owner((0, "q39"))).rank == Rank.FAILED
+    assert len(read) < 10
+    assert [store(log, "job", each, queue="q39")[0] for each in (Rank.RUNNING, Rank.SUCCEEDED)] == [False, True]
+    assert find(log, "job").queue == "q39"
+    assert log.apply(c.ForgetResults(log.root, (hash_key(0, "job"),))).count == 40
+    assert (find(log, "job"), results._lookup._crowds, results._lookup._shards) == (None, {}, {})

@@ -1,76 +1,87 @@
 """Cancels the retries and links that are published after their job was cancelled, and tells them from new jobs.
 
-It runs after each publish, so that a cancelled retry cannot make the next job of its batch a duplicate.
+Such a message never enters its queue, so it cannot take a unique key, replace a job or push one out.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from typing import NamedTuple
 
-from sybline.state_machine.cancelling import identity, rows, rules
+from sybline.state_machine.cancelling import identity, rows
 from sybline.state_machine.cancelling.orphans import add_orphans
 from sybline.state_machine.cancelling.tables import Cancellation, Cancellations, CancelledArrival
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
 from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
-from sybline.state_machine.metadata.routing import RoutingMetadataIndex
-from sybline.state_machine.queues.queue import Queue
-from sybline.state_machine.replies import AnyReply, Rejected
+from sybline.state_machine.permissions.sources import find_dramatiq_source
+from sybline.state_machine.queues import removal
+from sybline.state_machine.queues.losses import Loss
+from sybline.state_machine.queues.queue import Queue, add_count
 from sybline.state_machine.results.table import hash_owner
 from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import account_of
-from sybline.state_machine.vhosts.vhost import Vhost
-
-type _Message = tuple[memoryview, bytes, str]  # Its body, its headers and its group.
 
 
-def check_arrivals(state: State, publish: Enqueue, reply: AnyReply, first: int, flush: Callable[[], object]) -> None:
-    """Compare the messages from the position `first` on with the rows. After `flush`, their queues have them."""
-    has_jobs = isinstance(publish, EnqueueFrame) or type(publish) is Enqueue  # Others store records or results.
-    if has_jobs and not isinstance(reply, Rejected) and state.cancellations.get(publish.caller.vhost):
-        for position, message in enumerate(_list_messages(publish), first):
-            _check_message(state, state.vhost_of(publish.caller), position, message, flush)
+class Arrival(NamedTuple):
+    """A message whose id or stamp has a row."""
+
+    position: int
+    body: memoryview
+    headers: bytes
+    named: list[bytes]
+    has_framework: bool
 
 
-def _list_messages(publish: Enqueue) -> Iterator[_Message]:
-    columns = publish.headers if isinstance(publish, EnqueueFrame) else NO_HEADERS
-    headers, routing, number, start = HeaderRows(columns), RoutingMetadataIndex(publish), 0, 0
+def note_lineages(state: State, publish: Enqueue, first: int) -> None:
+    """Let the guards outlast the origins that the messages from the position `first` on carry."""
+    if isinstance(publish, EnqueueFrame) and (table := state.cancellations.get(publish.caller.vhost)):
+        day, last = state.now_ms // rows.ROW_KEPT_MS, first + sum([run.count for run in publish.runs]) - 1
+        for origin in map(identity.read_origin, publish.headers.sets):
+            if origin is not None:
+                table.lineages[day] = min(origin, table.lineages.get(day, (origin, 0))[0]), last
+
+
+def find_arrivals(state: State, publish: Enqueue, first: int) -> Iterator[Arrival]:
+    """Yield the messages of a valid publish that must pass `cancel_arrival` before a queue stores them."""
+    if not (table := state.cancellations.get(vhost := publish.caller.vhost)):
+        return
+    for position, (body, headers) in enumerate(_list_messages(publish), first):
+        job, has_origin = identity.read_identity(vhost, body, headers), identity.read_origin(headers) is not None
+        if named := [
+            each
+            for each in job.digests
+            if table.digests.find(each) is not None or (has_origin and any(table.find(each, is_superseded=True)))
+        ]:
+            yield Arrival(position, body, headers, named, job.has_framework)
+
+
+def _list_messages(publish: Enqueue) -> Iterator[tuple[memoryview, bytes]]:
+    headers, number, start = HeaderRows(publish.headers if isinstance(publish, EnqueueFrame) else NO_HEADERS), 0, 0
     for run in uniform_size_runs(publish):
-        metadata = routing.routing_metadata_of(number, run.size_bytes)
         for count, stored in headers.header_runs(number, run.count):
             for _ in range(count):
-                yield publish.bodies[start : start + run.size_bytes], stored, metadata.group if metadata else ""
+                yield publish.bodies[start : start + run.size_bytes], stored
                 start += run.size_bytes
         number += run.count
 
 
-def _check_message(state: State, vhost: Vhost, position: int, message: _Message, flush: Callable[[], object]) -> None:
-    (body, headers, group), table = message, state.cancellations[vhost.number]
-    job, origin = identity.read_identity(vhost.number, body, headers), identity.read_origin(headers)
-    if origin is not None:  # It carries its origin on, so the guards after that must outlast it.
-        day = state.now_ms // rows.ROW_KEPT_MS
-        table.lineages[day] = min(origin, table.lineages.get(day, (origin, 0))[0]), position
-    named = [
-        each
-        for each in job.digests
-        if table.digests.find(each) is not None or (origin is not None and any(table.find(each, is_superseded=True)))
-    ]
-    if not named:
-        return
-    flush()
+def cancel_arrival(state: State, queue: Queue, arrival: Arrival, routing_key: str, group: str) -> bool:
+    """Cancel a message that a queue is about to store, or return False if it is a new job."""
+    vhost, table = state.vhosts[queue.vhost], state.cancellations[queue.vhost]
+    position, body, headers, named, has_framework = arrival
+    home = vhost.queues.get(queue.dead_letter_of) or find_dramatiq_source(vhost, queue) or queue
+    if queue.delays_for:
+        home = next(iter(vhost.route(queue.delays_for, routing_key, headers) or ()), queue)
     is_retry = identity.is_retry(body, headers)
-    for queue in [each for each in vhost.queues.values() if each.last_key >= position and _has_stored(each, position)]:
-        home = rules.find_home(state, queue, position)
-        if (row := _find_guard(state, table, named, home, origin, is_retry=is_retry)) is None:
-            _supersede(state, table, named, home)
-            continue
-        # The window of a retry's unique key may belong to the job that has replaced it.
-        stored, by = rules.remove_message(state, queue, position, ends_windows=not is_retry), account_of(row.user)
-        if job.has_framework and body:
-            add_orphans(state, vhost, home.name, (stored,), by)
-        if not (is_retry and row.queue):  # Otherwise the history has the job already.
-            state.cancelled_arrivals.append(CancelledArrival(home.key, body, headers, group, by))
-
-
-def _has_stored(queue: Queue, position: int) -> bool:
-    return queue.history is None and queue.holds_key(position) and not queue.moves.is_moved(position)
+    if (row := _find_guard(state, table, named, home, identity.read_origin(headers), is_retry=is_retry)) is None:
+        _supersede(state, table, named, home)
+        return False
+    queue.counters.published += 1
+    add_count(queue.counters.removed, removal.CANCELLED, 1)
+    state.losses.add(Loss(queue.name, removal.CANCELLED, "", queue.vhost), 1)
+    if has_framework and body:
+        add_orphans(state, vhost, home.name, ((position, len(body)),), account_of(row.user))
+    if not (is_retry and row.queue):  # Otherwise the history has the job already.
+        state.cancelled_arrivals.append(CancelledArrival(home.key, body, headers, group, account_of(row.user)))
+    return True
 
 
 def _find_guard(

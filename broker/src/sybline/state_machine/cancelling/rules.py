@@ -60,7 +60,7 @@ def _has_failed(queue: Queue, key: int) -> bool:
     return keeps_failures and info is not None and info.reason in BY_CONSUMER
 
 
-def remove_message(state: State, queue: Queue, key: int, *, ends_windows: bool) -> tuple[int, int]:
+def _remove_message(state: State, queue: Queue, key: int, *, ends_windows: bool) -> tuple[int, int]:
     """Remove a message, and return the position and the size of its body."""
     span = next(queue.ranges(key, key + 1))
     span.key, span.count = key, 1
@@ -140,7 +140,7 @@ def _remove_targets(state: State, command: CancelJobs, targets: list[_Target]) -
     by, vhost = command.caller.account, state.vhost_of(command.caller)
     bodies: defaultdict[tuple[str, str], list[tuple[int, int]]] = defaultdict(list)
     for _, job, queue, key, home, _, has_failed, holder in targets:
-        body = remove_message(state, queue, key, ends_windows=not has_failed)
+        body = _remove_message(state, queue, key, ends_windows=not has_failed)
         if job.has_framework and body[1] and not has_failed:
             bodies[home, by + HELD_SUFFIX if holder else by].append(body)
     for (home, canceller), each in bodies.items():

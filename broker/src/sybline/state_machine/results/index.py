@@ -13,6 +13,7 @@ _PLACE_MASK: Final = (1 << PLACE_BITS) - 1
 _TAG_MASK: Final = (1 << 63) - 1 - _PLACE_MASK
 _SHARD_SHIFT: Final = 55
 _CELLS_MIN: Final = 256  # One page.
+_SHARING_MAX: Final = 8  # Rows with one prefix. More would make each probe of their cells slow.
 
 
 def _map_cells(cells: int) -> memoryview:
@@ -38,27 +39,45 @@ def _insert(cells: memoryview, tag: int, slot: int) -> None:
 class RowIndex:
     """Has each row's slot, and the place that it had in its chunk at first, which usually saves a search."""
 
-    __slots__ = ("_counts", "_shards")
+    __slots__ = ("_counts", "_crowds", "_shards")
 
     def __init__(self) -> None:
         self._shards: dict[int, memoryview] = {}
         self._counts: dict[int, int] = {}
+        self._crowds: dict[bytes, dict[bytes, list[int]]] = {}  # The slots of further rows, by prefix and owner.
 
-    def find(self, prefix: bytes) -> list[tuple[int, int]]:
-        """Return the slots and places of the rows that may have this prefix, in order."""
-        tag = hash(prefix) & _TAG_MASK
+    def find(self, prefix: bytes, owner: bytes = b"") -> list[tuple[int, int]]:
+        """Return the slots and places of the rows that may have this prefix and this owner, if given, in order."""
+        found = self._find_in_cells(hash(prefix) & _TAG_MASK)
+        if crowd := self._crowds.get(prefix):
+            found += [(slot, 0) for each in ((owner,) if owner else crowd) for slot in crowd.get(each, ())]
+        return sorted(found)
+
+    def _find_in_cells(self, tag: int) -> list[tuple[int, int]]:
         if (cells := self._shards.get(tag >> _SHARD_SHIFT)) is None:
             return []
-        found = [at for at in _probe(cells, tag) if cells[at] & _TAG_MASK == tag and cells[at + 1]]
-        return sorted([(cells[at + 1], cells[at] & _PLACE_MASK) for at in found])
+        *used, _ = _probe(cells, tag)
+        return [(cells[at + 1], cells[at] & _PLACE_MASK) for at in used if cells[at] & _TAG_MASK == tag]
 
-    def add(self, prefix: bytes, slot: int, place: int) -> None:
+    def add(self, prefix: bytes, owner: bytes, slot: int, place: int) -> None:
         """Add a row."""
         tag = hash(prefix) & _TAG_MASK
-        _insert(self._fit(tag >> _SHARD_SHIFT, 1), tag | place, slot)
+        *used, at = _probe(cells := self._fit(tag >> _SHARD_SHIFT, 1), tag)
+        if len(used) < _SHARING_MAX or len(self._find_in_cells(tag)) < _SHARING_MAX:
+            cells[at], cells[at + 1] = tag | place, slot
+        else:
+            self._fit(tag >> _SHARD_SHIFT, -1)
+            self._crowds.setdefault(prefix, {}).setdefault(owner, []).append(slot)
 
-    def remove(self, prefix: bytes, slot: int) -> None:
+    def remove(self, prefix: bytes, owner: bytes, slot: int) -> None:
         """Remove a row. Later cells move into the gap, unless that would put them before their own."""
+        if (crowd := self._crowds.get(prefix)) and slot in crowd.get(owner, ()):
+            crowd[owner].remove(slot)
+            if not crowd[owner]:
+                del crowd[owner]
+            if not crowd:
+                del self._crowds[prefix]
+            return
         tag = hash(prefix) & _TAG_MASK
         cells = self._shards[tag >> _SHARD_SHIFT]
         mask, gap = len(cells) - 2, None

@@ -128,14 +128,14 @@ class ResultTable:
     def __len__(self) -> int:
         return self.rows_in.total()
 
-    def find(self, hashed: bytes) -> list[ResultRow]:
-        """Return the rows of all queues with this hash or prefix, oldest first."""
-        places = [self._locate(*each) for each in self._lookup.find(hashed[:PREFIX_BYTES])]
+    def find(self, hashed: bytes, owner: bytes = b"") -> list[ResultRow]:
+        """Return the rows of all queues with this hash or prefix, oldest first. `owner` may leave out others'."""
+        places = [self._locate(*each) for each in self._lookup.find(hashed[:PREFIX_BYTES], owner)]
         return [row for number, at in places if (row := self._chunks[number].row(at)).hashed.startswith(hashed)]
 
     def find_own(self, hashed: bytes, owner: bytes) -> ResultRow | None:
         """Return one queue's row with this hash or prefix."""
-        return next((each for each in self.find(hashed) if each.owner == owner), None)
+        return next((each for each in self.find(hashed, owner) if each.owner == owner), None)
 
     def _locate(self, slot: int, guess: int = 0) -> tuple[int, int]:
         chunk = self._chunks[number := max(0, bisect_right(self._starts, slot) - 1)]
@@ -172,7 +172,7 @@ class ResultTable:
         self._index(row, chunk.count - 1)
 
     def _index(self, row: ResultRow, place: int) -> None:
-        self._lookup.add(row.hashed[:PREFIX_BYTES], row.slot, place)
+        self._lookup.add(row.hashed[:PREFIX_BYTES], row.owner, row.slot, place)
         self._count(row, 1)
 
     def _count(self, row: ResultRow, added: int) -> None:
@@ -195,7 +195,7 @@ class ResultTable:
         number, at = self._locate(row.slot)
         chunk = self._chunks[number]
         chunk.delete(at)
-        self._lookup.remove(row.hashed[:PREFIX_BYTES], row.slot)
+        self._lookup.remove(row.hashed[:PREFIX_BYTES], row.owner, row.slot)
         self._count(row, -1)
         if not chunk.count:
             del self._chunks[number], self._starts[number]

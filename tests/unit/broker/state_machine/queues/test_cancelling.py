@@ -80,23 +80,41 @@ def test_unique_key_is_free_at_once(log, rule):
     assert [send(log, "b", headers)] == log.ids("q")
 
 
-def test_cancelled_retry_does_not_make_the_next_job_of_its_batch_a_duplicate(log):
+@pytest.mark.parametrize("is_one_frame", [False, True])
+def test_cancelled_retry_does_not_make_the_next_job_of_its_batch_a_duplicate(log, is_one_frame):
     key = {"task": "t", "x-deduplication-header": "k", "x-unique-until": "ack"}
     cancel(log, "a")
     sets = header_set(key | {"id": "a", LINEAGE_HEADER: "1"}), header_set(key | {"id": "b"})
-    log.apply(c.EnqueueBatch(tuple(frame(log.root, ("q", b"job"), headers=shared_headers(each)) for each in sets)))
+    batch = c.EnqueueBatch(tuple(frame(log.root, ("q", b"job"), headers=shared_headers(each)) for each in sets))
+    joined = frame(log.root, *[("q", b"job")] * 2, headers=join_headers([(1, each) for each in sets]))
+    log.apply(joined if is_one_frame else batch)
     assert log.ids("q") == [(log.index << 20) + 1]
 
 
 @pytest.mark.parametrize("ids", ["ab", "ba", "bac", "abc"])
-def test_cancelled_link_leaves_a_queue_that_its_frame_has_overflowed(log, ids):
+def test_cancelled_link_pushes_nothing_out_of_a_full_queue(log, ids):
     log.queue("small", size=len(ids) - 1, dlq=True, overflow="drop_oldest")
     cancel(log, "a")
     rows = [(1, header_set({"task": "t", "id": each, LINEAGE_HEADER: "1"})) for each in ids]
     log.apply(frame(log.root, *[("small", b"job")] * len(ids), headers=join_headers(rows)))
     kept = [(log.index << 20) + at for at, each in enumerate(ids) if each != "a"]
     log.tick()
-    assert sorted(log.ids("small") + log.ids("small-dlq")) == kept
+    assert (log.ids("small"), log.ids("small-dlq")) == (kept, [])
+
+
+def test_cancelled_link_replaces_no_job(log):
+    key = {"x-deduplication-header": "k", "x-unique-until": "ack"}
+    cancel(log, "a")
+    waiting = send(log, "b", key)
+    link = send(log, "a", key | {LINEAGE_HEADER: "1", "x-unique-replace": "true"})
+    assert (log.ids("q"), orphans(log)) == ([waiting], [link])
+
+
+def test_retry_is_cancelled_although_it_has_a_delay(log):
+    cancel(log, "a")
+    retry = send(log, "a", {"retries": 1}, delay_ms=1_000)
+    log.tick(1_000)
+    assert (log.ids("q"), orphans(log)) == ([], [retry])
 
 
 def test_unclaimed_orphans_take_no_more_disk_than_their_virtual_host_may(log):

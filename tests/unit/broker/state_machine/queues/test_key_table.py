@@ -87,3 +87,14 @@ def test_delayed_ranges_match_a_dict_model_after_random_changes_and_checkpoint_r
         earliest = delayed.earliest()
         expected = min(((values[0], key) for key, values in model.items()), default=None)
         assert (earliest and (earliest.deadline_ms, earliest.key)) == expected
+
+
+def test_run_is_found_where_the_first_rows_of_a_chunk_were(monkeypatch):
+    monkeypatch.setattr(key_table, "CHUNK_ROWS", 2)
+    table = DueTimeTable(Paged())
+    for key in (0, 1, 2, 9):
+        table.append(key, 1, 10 - key)
+    table.remove(1, 3)
+    table.put(1, 3, 5)
+    assert table.at(3) == (3, 1, 5)
+    assert table.take_due(10, 9) == [(9, 1, 1), (1, 3, 5), (0, 1, 10)]

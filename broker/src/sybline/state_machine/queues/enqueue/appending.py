@@ -10,6 +10,7 @@ from msgspec import Struct, structs
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.cancelling.arrivals import find_arrivals
 from sybline.state_machine.commands import NO_DELIVERY_OPTIONS, Enqueue, EnqueueFrame, EnqueueNumbered
 from sybline.state_machine.metadata.header_values import COPIES_MARK
 from sybline.state_machine.metadata.occurrences import KEY_OR_SCHEDULE_HINT
@@ -148,7 +149,12 @@ class FastPathAppender:
             self._position, self._room, self._mixes_groups = position, _free_capacity(state, route), group > 0
         count, size, (messages, body_bytes, quota_bytes) = run.count, run.size_bytes, self._room
         room = messages - count, body_bytes - count * size, quota_bytes - count * (size + header_bytes)
-        if room[0] < 0 or room[1] < 0 or room[2] < 0:
+        if (
+            room[0] < 0
+            or room[1] < 0
+            or room[2] < 0
+            or (state.cancellations and any(find_arrivals(state, command, position)))
+        ):
             return False
         is_free, rule = True, None
         if frame is not None:

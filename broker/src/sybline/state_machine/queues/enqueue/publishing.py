@@ -185,10 +185,10 @@ def _decide_routed_frame(
     def change() -> AnyReply:
         writer = PublishWriter(state, meta, destinations, rejections)
         if duplicates is None:
-            writer.store_all(parts)
+            writer.store_all(writer.isolate_arrivals(parts))
             skips = writer.list_skips()
         else:
-            duplicates.store_all(parts, writer)
+            duplicates.store_all(writer.isolate_arrivals(parts), writer)
             skips = writer.list_skips() + duplicates.list_duplicates()
         reply: AnyReply = Enqueued(meta.index)
         if rejections or skips:
@@ -452,7 +452,8 @@ def _count_rejection(state: State, queue: Queue, load: Load, rejected: Rejected)
 
 
 def _store(state: State, meta: Meta, command: Enqueue) -> AnyReply:
-    PublishWriter(state, meta, Destinations(command, {}), {}).store_all(list(map(SameKeyMessages, command.runs)))
+    writer = PublishWriter(state, meta, Destinations(command, {}), {})
+    writer.store_all(writer.isolate_arrivals(list(map(SameKeyMessages, command.runs))))
     if command.idempotency_key:
         scope = state.accounts.dedup_namespace_of(command.caller)
         state.idempotency.store(scope, command.idempotency_key, command.digest, meta.index, state.now_ms)

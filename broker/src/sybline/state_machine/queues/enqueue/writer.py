@@ -4,10 +4,11 @@ from array import array
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, pairwise
 
 from sybline import limits
 from sybline.state_machine import versions
+from sybline.state_machine.cancelling.arrivals import Arrival, cancel_arrival, find_arrivals
 from sybline.state_machine.commands import (
     NO_DELIVERY_OPTIONS,
     Enqueue,
@@ -34,6 +35,7 @@ class PublishWriter:
     """Stores the parts of one publish. It must get all of them in their order, because that gives their positions."""
 
     __slots__ = (
+        "_arrivals",
         "_destinations",
         "_first",
         "_headers",
@@ -56,10 +58,21 @@ class PublishWriter:
         self.stored: dict[int, int] = {}  # By key number, the messages so far that were not rejected.
         self._skips: dict[tuple[int, Queue], int] = {}  # How many messages of a key a queue took before it skipped.
         self._headers: HeaderRows | None = None  # A stream needs the sizes of all headers.
+        self._arrivals: dict[int, Arrival] = {}  # By position.
+
+    def isolate_arrivals(self, parts: list[SameKeyMessages]) -> list[SameKeyMessages]:
+        """Give each message that may be cancelled a part of its own. Call this first, and store what it returns."""
+        start, cut = self._first, list[SameKeyMessages]()
+        self._arrivals = {each.position: each for each in find_arrivals(self._state, self._destinations.command, start)}
+        for part in parts if self._arrivals else ():
+            bounds = {at + end for at in range(part.run.count) if start + at in self._arrivals for end in (0, 1)}
+            cut += [part.cut(*each) for each in pairwise(sorted({0, *bounds, part.run.count}))]
+            start += part.run.count
+        return cut or parts
 
     def store_all(self, parts: Sequence[SameKeyMessages]) -> None:
         """Store the whole publish in all queues of its routes."""
-        is_delayed = parts and parts[0].due_ms and not self.rejections
+        is_delayed = parts and parts[0].due_ms and not (self.rejections or self._arrivals)
         if is_delayed and _try_store_delayed_fast_path(self._state, self._destinations, parts, self._position):
             return
         routes: dict[int, tuple[Queue, ...]] = {}  # The budget of a frame has paid for one search of each key (R-7).
@@ -90,6 +103,10 @@ class PublishWriter:
             waiting = replaced.get(queue) if replaced else None
             if not (messages and (taken := self._count_taken(queue, part, before, messages, waiting))):
                 continue
+            if (arrival := self._arrivals.get(self._position)) is not None:
+                routing_key = self._destinations.command.routing_keys[number]
+                if cancel_arrival(self._state, queue, arrival, routing_key, part.delivery_options.group):
+                    continue
             if waiting:
                 waiting_jobs.delete_waiting(self._state, queue, waiting, removal.REPLACED)
             if unique_keys:

@@ -326,6 +326,10 @@ class DueTimeTable(KeyTable):
 
     def put(self, key: int, count: int, time_ms: int, *values: Any) -> None:
         """Add the row of messages that have none, at any key."""
+        after = bisect_right(self._firsts, key, 1)
+        if after < len(self._firsts) and self._firsts[after] < key + count:  # That chunk's first rows have gone.
+            self._firsts[after] = key + count
+            self._index_due_time(after, min(self._chunks[after].columns[2]))
         self.insert(key, time_ms, *values, count=count)
         number = bisect_right(self._firsts, key) - 1
         self._index_due_time(number, min(self._chunks[number].columns[2]))
