@@ -107,6 +107,6 @@ async def answer_the_four_questions(page: Page, deployed: str) -> None:
     await on_call.expect_done(page, "charge", "megastore")
     worker, command = await on_call.find_hung_worker(page, "sync_stock")
     assert re.fullmatch(r"(one|two)@.+", worker)
-    assert command == f"celery -A APP control terminate SIGKILL {page.url.rpartition('id=')[2]}"
+    assert command == f"sybline jobs cancel --terminate --job-id {page.url.rpartition('id=')[2]}"
     await page.get_by_role("link", name="Schedules").click()
     await expect(page.get_by_role("row", name="unpaid-orders")).to_be_visible()

@@ -45,7 +45,8 @@ async def test_console_answers_the_four_questions(tmp_path: Path) -> None:
         assert await on_call.list_failures_since(page, "send_invoice", deployed) == ["send_invoice(2)"]
         await on_call.expect_done(page, "sync_stock", "bakery")
         worker, command = await on_call.find_hung_worker(page, "sync_stock")
-        pid = command.removeprefix("kill -KILL ")
+        assert command.startswith("sybline jobs cancel --terminate --job-id ")
+        pid = worker.removeprefix("dramatiq-").partition("@")[0]
         assert (worker, f"[PID {pid}]" in app.log) == (f"dramatiq-{pid}@{socket.gethostname()}", True)
 
         await page.get_by_role("link", name="Jobs", exact=True).click()

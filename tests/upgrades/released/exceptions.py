@@ -10,6 +10,7 @@ TRANSPORT = "It uses Celery's transport sybline://, which is gone."
 BELOW_FLOOR = "Its members serve at a state version below 11."
 PRIVATE = "It uses a private name that is gone. Today's test has the same steps."
 TENANT_KEYS = "It expects the option unique_per_tenant to matter. A unique key now always includes the tenant."
+STOP_COMMAND = "A job's page now shows `sybline jobs cancel --terminate`. Today's test has the same steps."
 REVOKED = "It expects a revocation to cover later tasks, or to be in a stream. It now cancels in the broker."
 PREFETCH = "It waits until a dramatiq worker has two jobs for one thread. The second one would start despite a pause."
 
@@ -70,6 +71,8 @@ TESTS: dict[str, str] = {
     "frameworks/jobs/test_celery_pools.py::test_spawned_worker_keeps_what_it_cannot_finish": (
         "It expects a retry to become a dead letter in its full queue. Today's test shows that the retry runs."
     ),
+    "frameworks/jobs/test_django_shop.py::test_shop_drops_duplicate_reports": STOP_COMMAND,
+    "frameworks/jobs/test_dramatiq_on_call.py::test_console_answers": STOP_COMMAND,
     "frameworks/jobs/test_workers.py::test_jobs_start_once_through_a_stop_a_rolling": TRANSPORT,
     "integration/amqp/test_amqp_drain.py::test_job_on_a_member_of_release_0_6": OLDER,
     "unit/broker/amqp/test_delayed_exchange.py::test_unroutable_message_does_not_take_the_delayed_ones": (

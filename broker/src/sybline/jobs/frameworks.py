@@ -8,7 +8,7 @@ ERROR_HEADER: Final = "x-exception-message"  # Spring's recoverer sets it, and p
 
 
 class Framework(NamedTuple):
-    """The places of a job's parts in its message, or "" for none, and how to stop it."""
+    """The places of a job's parts in its message, or "" for none."""
 
     name: str
     id: str
@@ -19,7 +19,6 @@ class Framework(NamedTuple):
     arguments: tuple[str, str] = ("argsrepr", "kwargsrepr")  # Headers that stand in for them, and may hide secrets.
     retry_bodies: tuple[bytes, ...] = ()  # Patterns of bodies with a retry, where %b stands for a positive counter.
     worker: str = ""  # The name of a worker's connections, if it has the process id.
-    stop: tuple[str, str] = ("", "")  # The command that stops a job, without its id, and what its user must know.
 
 
 CELERY: Final = Framework(
@@ -31,10 +30,6 @@ CELERY: Final = Framework(
     retry_bodies=(
         rb'\{"body": (?>.*?"headers": \{"lang": ).*?%b',  # kombu's envelope, in which sybline:// has stored tasks.
         rb'\{"task": .*?%b[0-9]*, "eta": ',  # Celery's protocol 1.
-    ),
-    stop=(
-        "celery -A APP control terminate SIGKILL",
-        "APP is your application. This needs remote control and the prefork pool. The task does not run again.",
     ),
 )
 TASKIQ: Final = Framework("task_name", "task_id", retries="_retries", worker="taskiq-{pid}@{host}")

@@ -1,14 +1,9 @@
 """Says which AMQP connections belong to one worker, since the protocol names no process."""
 
-import re
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec import msgpack
-
-from sybline.jobs.frameworks import FRAMEWORKS
-
-_NAMES: Final = [each.worker.format(pid="(?P<pid>[1-9][0-9]*)", host="(?P<host>.+)") for each in FRAMEWORKS]
 
 
 class WorkerId(NamedTuple):
@@ -35,9 +30,3 @@ def identify_worker(address: str, user: str, vhost: int, client: str) -> bytes |
         return None
     worker = WorkerId.of(address, user)
     return blake2b(msgpack.encode((worker.user, vhost, worker.host, client)), digest_size=16).digest()
-
-
-def find_process(client: str) -> tuple[str, str] | None:
-    """Return the process id and the host in a connection's name, if it has them."""
-    found = (re.fullmatch(each, client) for each in _NAMES if each)
-    return next(((each["pid"], each["host"]) for each in found if each), None)

@@ -3,7 +3,6 @@
 from typing import Final, TypeAlias
 
 from sybline.jobs.unknown_jobs import WAITED_HEADER
-from sybline.jobs.workers import find_process
 from sybline.service.message_content import MessageContent
 from sybline.state_machine.queues.dead_lettering.deaths import DELIVERY_LIMIT, DISCARDED
 from sybline.state_machine.queues.peeking import PeekedMessage
@@ -50,20 +49,10 @@ def read_time_ms(message: _Message) -> int:
     return info.last_failed_ms if info is not None and info.last_failed_ms else message.entered_ms
 
 
-def explain_stop(content: MessageContent, worker: str, message_id: int) -> tuple[str, str]:
+def explain_stop(content: MessageContent, message_id: int) -> tuple[str, str]:
     """Return the shell command that stops a running job, or "", and what its user must know."""
-    job_id, (command, advice) = content.job_id(), content.framework().stop
-    is_typable = job_id[:1].isalnum() and job_id.isprintable()
-    cancel = format_command("sybline", "jobs", "cancel", "--terminate", "--job-id", job_id)
-    if command and is_typable:
-        return format_command(*command.split(), job_id), f"{advice} `{cancel}` does the same."
-    delete = (
-        f"`{cancel}` also stops only this job, if its worker can"
-        if is_typable
-        else f"give `sybline queues purge` the flags --id {message_id} --unacked"
-    )
-    again = f"Its jobs then start again elsewhere. To prevent that for this one, first cancel it: {delete}."
-    if found := find_process(worker):
-        pid, host = found
-        return format_command("kill", "-KILL", pid), f"Run this on {host}. It stops the whole worker. {again}"
-    return "", f"Stop the worker's process, because ending its session stops no job. {again}"
+    kill = "kill the worker's process. Its other jobs then start again elsewhere."
+    if (job_id := content.job_id())[:1].isalnum() and job_id.isprintable():
+        cancel = format_command("sybline", "jobs", "cancel", "--terminate", "--job-id", job_id)
+        return cancel, f"If that says that the job may run on, {kill}"
+    return "", f"Give `sybline queues purge` the flags --id {message_id} --unacked, and then {kill}"

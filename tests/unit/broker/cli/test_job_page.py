@@ -63,7 +63,7 @@ async def test_one_command_follows_a_job_through_its_states(broker, typed):
     async with broker.consume("q", client_name="zoë@node-7\x1b[2J") as consumer:
         message = await consumer.receive()
         shown = await show()
-        assert all(each in shown for each in ("state running", "worker zoë@node-7", "control terminate SIGKILL a "))
+        assert all(each in shown for each in ("state running", "worker zoë@node-7", "cancel --terminate --job-id a "))
         assert "\x1b" not in shown + (await typed("queues peek q"))[1] + (await typed("queues show q"))[1]
         await message.reject(error=ERROR.format(12))
     assert "state failed job shop.invoice failed attempts 3 error KeyError: 'id' at shop/tasks.py:12" in await show()

@@ -126,7 +126,7 @@ class MessageAdministration:
         return shown, len(page)
 
     def _describe_run(self, peeked: PeekedMessage, content: MessageContent, worker: str) -> pb.RunningJob:
-        command, advice = explain_stop(content, worker, peeked.position)
+        command, advice = explain_stop(content, peeked.position)
         since_ms = wall_time(self._api_context)(peeked.leased_ms)
         return pb.RunningJob(worker=worker, since_ms=since_ms, stop_command=command, stop_advice=advice)
 

@@ -4,7 +4,7 @@ import codecs
 import time
 from argparse import Namespace
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any
 
 from sybline.cli.commands.filter_flags import STATE_LABELS
 from sybline.cli.commands.job_history import format_runs
@@ -17,8 +17,6 @@ from sybline.client.job_views.queues import DUE
 from sybline.util.text import escape_controls
 from sybline.v1 import queues_pb2 as pb
 from sybline.v1.results_pb2 import Result
-
-_CANCEL_ADVICE: Final = "give `sybline jobs cancel` its --job-id, and --terminate to have its worker stop it"
 
 
 async def show_job(client: MemberClient, arguments: Namespace) -> CommandResult:
@@ -92,7 +90,6 @@ def _describe_message(queue: str, message: pb.StoredMessage, *, job_queue: str) 
             ("due", _format_moment(message.ready_at_ms)),
             ("worker", running.worker),
             ("running since", _format_moment(running.since_ms)),
-            ("to cancel it", _CANCEL_ADVICE if message.job_id and running.since_ms else ""),
             ("to stop it", running.stop_command or running.stop_advice),
             ("", running.stop_command and running.stop_advice),
             ("queue", job_queue) if job_queue else ("message", stored),
