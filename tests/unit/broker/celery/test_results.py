@@ -18,7 +18,7 @@ from sybline.amqp_codec.extensions import CALLS_CAPABILITY
 from sybline.celery import UnsupportedBrokerError, setup
 from sybline.celery.application.results import chord_runs
 from sybline.client.amqp_workers.cancelling import cancel_jobs
-from sybline.client.amqp_workers.failover import Send
+from sybline.client.amqp_workers.failover import Send, within_send_s
 from sybline.client.amqp_workers.outages import is_outage
 from tests.support.senders import QUEUE, Scene, run_sender
 from tests.support.waiting import HANG_S
@@ -194,6 +194,27 @@ async def test_chord_raises_as_a_send_does_after_the_send_timeout() -> None:
         ):
             chord([scene.task.s(1), scene.task.s(2)], scene.task.s()).delay()
         assert attempt.call_count < 5
+
+    await run(program)
+
+
+async def test_chord_of_a_running_task_has_the_send_timeout_unless_it_is_a_link() -> None:
+    def program(scene: Scene) -> None:
+        scene.app.conf.broker_transport_options["send_timeout"] = 7
+        sends = []
+
+        def refuse(*_: Any, **__: Any) -> None:
+            sends.append(within_send_s(60))
+            raise LookupError
+
+        with (
+            patch.object(type(scene.app), "current_worker_task", scene.task),
+            patch.object(scene.app.amqp.sybline_tunnel, "_attempt", side_effect=refuse),
+        ):
+            for options in ({}, {"parent_id": "running", "root_id": "running"}):
+                with pytest.raises(LookupError):
+                    chord([scene.task.s(1), scene.task.s(2)], scene.task.s()).apply_async(**options)
+        assert (sends[0] <= 7, sends[-1]) == (True, 60)
 
     await run(program)
 

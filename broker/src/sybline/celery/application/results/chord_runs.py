@@ -20,7 +20,7 @@ from kombu.utils.uuid import uuid
 
 from sybline.celery.application.connections import new_send
 from sybline.celery.application.results.storing import list_queues, route_first_task, store_in_any
-from sybline.celery.application.senders.task_headers import sending_once, sent_chord
+from sybline.celery.application.senders.task_headers import is_new_chord, sending_once, sent_chord
 from sybline.client.amqp_workers.failover import SendTimeoutError, is_follow_up
 from sybline.client.amqp_workers.results import ResultStore
 from sybline.v1.results_pb2 import NewResult, Result
@@ -58,8 +58,8 @@ class ChordRuns(Backend):  # type: ignore[misc]  # celery is not checked
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
-        """Give a sender's calls the deadline and the error of a send. In a worker, they may follow a job."""
-        if is_follow_up() or self.app.current_worker_task is not None:
+        """Give a sender's calls the deadline and the error of a send. Those that continue a job have none."""
+        if is_follow_up() or (self.app.current_worker_task is not None and not is_new_chord.get()):
             yield
             return
         try:

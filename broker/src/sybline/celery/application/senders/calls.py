@@ -18,7 +18,7 @@ from sybline.celery.application.connections import establish
 from sybline.celery.application.senders.batches import flush_batches, open_batch
 from sybline.celery.application.senders.sending import has_setup
 from sybline.celery.application.senders.settings import read_setting
-from sybline.celery.application.senders.task_headers import TaskHeaders, retry_cause, sent_chord
+from sybline.celery.application.senders.task_headers import TaskHeaders, is_new_chord, retry_cause, sent_chord
 
 # Whether `apply` stands for a send. An application may also call it, and production then sends nothing either.
 _is_eager_send: ContextVar[bool] = ContextVar("is_eager_send", default=False)
@@ -96,7 +96,8 @@ def _mark_duplicates(result: Any, ids: set[str]) -> None:
 
 def _send_chord(send: Callable[..., Any], _chord: Any, values: tuple[Any, ...], options: dict[str, Any]) -> Any:
     call = _by_name(patches.SEND_CHORD.parameters, values, options)
-    with _setting(sent_chord, (call["header"], call["partial_args"] or ())), sending_poll_last():
+    sent, is_new = (call["header"], call["partial_args"] or ()), not any(map(options.get, ("parent_id", "root_id")))
+    with _setting(sent_chord, sent), _setting(is_new_chord, is_new), sending_poll_last():
         return send(*values, **options)
 
 

@@ -44,6 +44,7 @@ _CHORD_POLL: Final = "celery.chord_unlock"
 _RESEND_KEY_PREFIX: Final = "resend/"  # Such a key is not the task's own, so its successors ignore it.
 # The header and the arguments of the chord that is being sent.
 sent_chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("sent_chord", default=None)
+is_new_chord: ContextVar[bool] = ContextVar("is_new_chord", default=False)  # It is no link, callback or replacement.
 retry_cause: ContextVar[BaseException | None] = ContextVar("retry_cause", default=None)
 _sent_once: ContextVar[tuple[str, Iterator[int], int] | None] = ContextVar("sent_once", default=None)
 
