@@ -332,6 +332,8 @@ AMQP_LEADERLESS_S_MAX: Final = 9.0  # A member closes its connections after this
 # It closes those of workers that resume sooner, because their leases may have only 11 s left (T-16).
 RESUMABLE_LEADERLESS_S_MAX: Final = 3.0
 AMQP_UNASKED_HEARTBEATS_S: Final = 20.0  # A resuming worker gets heartbeats for this long after its last frame.
+# A proxy that restarts resets its connections, which a member cannot tell from a dead worker (T-12, T-16).
+RESUME_GRACE_S_DEFAULT: Final = 5.0
 RESUME_GRACE_S_MAX: Final = 300  # The longest `resume_grace` of a worker.
 AMQP_UPLOAD_S_MAX: Final = 60.0
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 LONG = ("hang", "partition", "lost-majority", "silent-path", "backend-hang")
 SHORT = ("crash", "broken-connections", "alarm", "slow-start", "crash-of-all", "stops", "proxy-restart")
 OUTAGES = ("lost-majority", "alarm", "crash-of-all", "proxy-restart", "backend-hang")
-_RESETS = ("broken-connections", "proxy-restart")  # Over gRPC, a reset ends the leases as a killed worker does.
 ENDING_LEASES = ("lost-majority",)  # A member ends all its leases after a long time without a majority.
 POOLS = {"celery": ("threads", "solo", "eventlet", "prefork", "gevent"), "dramatiq": ("threads", "gevent")}
 _APPLICATIONS = (("celery", "redis"), ("celery", "django"), ("dramatiq", "redis"), ("celery", "sqlalchemy"))
@@ -41,8 +40,6 @@ def with_results_in_cluster(plan: Plan) -> Plan:
 def plan_of(seed: int, framework: str = "") -> Plan:
     if framework:
         plan = with_results_in_cluster(plan_of(seed))
-        if framework == "taskiq":
-            plan = replace(plan, faults=tuple("crash" if each in _RESETS else each for each in plan.faults))
         return replace(plan, framework=framework, layer="", pools=ON_REQUEST[framework])
     rng = random.Random(seed)
     turn, index = divmod(seed, len(_APPLICATIONS))

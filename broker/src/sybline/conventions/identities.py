@@ -8,6 +8,7 @@ CERTIFICATES: Final = "x509"  # The issuer of the names in client certificates.
 SERVICE_ACCOUNT_PREFIX: Final = "system:serviceaccount:"
 IN_ORDER_KEY: Final = "syb-in-order"  # Metadata of Publish: the call begins with the first unconfirmed frame (T-17).
 RESUMABLE_KEY: Final = "syb-resumable"  # Metadata of Consume: the client can resume its session (T-12).
+RESUME_GRACE_KEY: Final = "syb-resume-grace"  # Metadata of Consume: its leases outlast a reset for a while (T-12).
 CLIENT_NAME_KEY: Final = "syb-client-name"  # Metadata of a consumer: the name of its worker, percent-encoded.
 CLIENT_NAME_CHARACTERS_MAX: Final = 200
 # Login metadata that asks for a login by certificate. Without it, a proxy such as the console would lend its own.

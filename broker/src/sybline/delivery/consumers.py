@@ -161,6 +161,19 @@ class Consumers:
         consumer.keep_leases_on_close()
         self.close(consumer, on_closed, is_broken=False)
 
+    def close_after_grace(self, consumer: Consumer) -> None:
+        """Close a consumer whose connection has broken, once its client has had time to resume (T-12).
+
+        Its leases are renewed meanwhile. If this member exits first, they expire like those of a crashed member.
+        """
+
+        def close() -> None:
+            has_resumed = self._machine().session_caller(consumer.holder.consumer) is None
+            self.close(consumer, _ignore_outcome, is_broken=not has_resumed)
+
+        consumer.stop_leasing()
+        asyncio.get_running_loop().call_later(limits.RESUME_GRACE_S_DEFAULT, close)
+
     def open_poller(self, login: Caller, queue: str, on_change: Callable[[], None], id_prefix: bytes = b"") -> Consumer:
         """Open a fetch-only consumer whose leases are renewed automatically. The caller must `close` it.
 

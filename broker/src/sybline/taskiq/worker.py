@@ -71,6 +71,7 @@ class Worker(TaskiqMiddleware):
         self.broker = broker
         name = TASKIQ.worker.format(pid=os.getpid(), host=socket.gethostname())
         self._consumer = broker.client.consume(broker.queue, prefetch=1, client_name=name)
+        self._consumer.subscription.asks_for_grace = True
         self._cancels = self._consumer.subscription.cancels
         self._unstarted: deque[Run] = deque()
         self._runs = self._acked_early = 0

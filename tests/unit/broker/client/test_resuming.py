@@ -97,6 +97,51 @@ async def test_consumer_reconnect_is_retried_after_a_lost_reply_and_keeps_its_un
     assert total(api) == 0
 
 
+@asynccontextmanager
+async def job_with_grace(broker: sybline.Broker) -> AsyncIterator[sybline.Message]:
+    """Yield a message of a consumer that has asked for a grace, and has credit for one more."""
+    await broker.publish("q", b"job")
+    consumer = broker.consume("q", prefetch=2)
+    consumer.subscription.asks_for_grace = True
+    async with consumer:
+        yield await anext(consumer)
+
+
+async def test_consumer_with_a_grace_keeps_its_message_through_a_reset_and_takes_no_other_meanwhile(
+    api: Api, broker: sybline.Broker, relay: Relay, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "RESUME_GRACE_S_DEFAULT", 10 * WAIT_S)
+    async with relay.connect() as worker, job_with_grace(worker) as job:
+        await relay.stop()
+        await wait_for(lambda: not api.server.services.directory._streams, what="the member notices the reset")
+        await broker.publish("q", b"next")
+        async with broker.consume("q") as other:
+            taken = await other.receive(WAIT_S)
+            assert taken.body == b"next"
+            await taken.ack()
+        await relay.start()
+        await job.ack()
+    assert not job.is_lost
+    assert total(api) == 0
+
+
+async def test_message_returns_with_a_failed_attempt_when_the_grace_ends(
+    api: Api, relay: Relay, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "RESUME_GRACE_S_DEFAULT", 0.01)
+    async with relay.connect() as worker, job_with_grace(worker):
+        await relay.stop()
+        await wait_for(lambda: not api.log.machine.queue("q").leased, what="the lease ends")
+        assert [each.failures for each in api.log.machine.peek("q", 0)] == [1]
+        await relay.start()
+
+
+async def test_clean_close_returns_messages_in_spite_of_a_grace(api: Api, broker: sybline.Broker) -> None:
+    async with job_with_grace(broker):
+        pass
+    assert api.log.machine.queue("q").ready == 1
+
+
 async def test_ack_lost_at_an_unresponsive_member_is_resent(
     api: Api, relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:

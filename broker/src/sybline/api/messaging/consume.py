@@ -29,7 +29,7 @@ from sybline.api.messaging.consume_request import (
 )
 from sybline.api.preauth import read_request
 from sybline.api.stream_reads import check_history, read_options
-from sybline.conventions.identities import RESUMABLE_KEY
+from sybline.conventions.identities import RESUMABLE_KEY, RESUME_GRACE_KEY
 from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import DISK_S, BodyReader, MemoryRequest
 from sybline.delivery.consumer import Consumer
@@ -105,6 +105,12 @@ class ConsumeStream:
         """Return whether it has messages or uncommitted acks that no other RPC could take over."""
         return not self._is_resumable and (self._consumer.used_credit > 0 or not self._consumer.is_settled)
 
+    @property
+    def _has_grace(self) -> bool:
+        """Return whether it has leases, and its client has asked that they outlast a broken connection."""
+        is_asked = self._is_resumable and self._call.headers.get(RESUME_GRACE_KEY) == "true"
+        return is_asked and self._consumer.uses_leases and self._consumer.used_credit > 0
+
     def wind_down(self) -> None:
         """End the stream before its connection gets a GOAWAY."""
         self._expects_goaway = True
@@ -174,6 +180,8 @@ class ConsumeStream:
             self._directory.unregister_push_consumer(consumer.key, consumer.holder.consumer)
             if is_interrupted and self._is_resumable:
                 self._consumers.suspend(consumer, partial(set_outcome, closed))
+            elif is_broken and self._has_grace:
+                self._consumers.close_after_grace(consumer)
             else:
                 self._consumers.close(consumer, partial(set_outcome, closed), is_broken=is_broken)
         # Requeue the messages before the client sees the end. The wait is bounded, because nothing commits while the

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from sybline.client.amqp_workers.resuming import GRACE_S
+from sybline import limits
 from sybline.queue_options.job_limits import JobLimits
 
 
@@ -16,4 +16,4 @@ class SetupOptions:
     queue_order: tuple[str, ...] = ()
     spread_unknown: bool = False
     silence_s: float | None = None
-    grace_s: float = GRACE_S
+    grace_s: float = limits.RESUME_GRACE_S_DEFAULT

@@ -24,7 +24,6 @@ from sybline.client.amqp_workers.leases import LeaseChannel, Verdict, WorkerLeas
 from sybline.util.durations import read_seconds
 
 SILENCE_S: Final = 5.0  # The leases of a hung member have at least 11 s left, and a proxy may lead to it again.
-GRACE_S: Final = 5.0  # A proxy that restarts resets its connections, which a member cannot tell from a dead worker.
 _SILENCE_S_MIN: Final = 3.0  # A member sends a heartbeat every two seconds.
 _SILENCE_S_SAFE: Final = 8.0
 # While the thread connects.
@@ -48,12 +47,12 @@ class ResumeOptions(NamedTuple):
     """The options of `setup` and `SyblineBroker`."""
 
     silence_s: float | None = None
-    grace_s: float = GRACE_S
+    grace_s: float = limits.RESUME_GRACE_S_DEFAULT
 
 
 def read_resume_options(silence_timeout: object, resume_grace: object) -> ResumeOptions:
     """Return the options, or raise ValueError."""
-    silence_s, grace_s = None, GRACE_S
+    silence_s, grace_s = None, limits.RESUME_GRACE_S_DEFAULT
     if silence_timeout is not None:
         silence_s = read_seconds("silence_timeout", silence_timeout, _SILENCE_S_MIN, math.inf)
     if resume_grace is not None:
@@ -163,7 +162,7 @@ class Resumer:
 
     def on_reconnect(self, *, is_resumable: bool) -> None:
         """Note that the framework has a connection again."""
-        if self.options.grace_s not in (0, GRACE_S) and not is_resumable:
+        if self.options.grace_s not in (0, limits.RESUME_GRACE_S_DEFAULT) and not is_resumable:
             log.warning("resume_grace has no effect, because this worker does not resume its jobs")
         self._keep_queues(_HAND_BACK_S)
 

@@ -32,7 +32,7 @@ from sybline.client.consuming.stream_cursor import StreamCursor
 from sybline.client.errors import AuthenticationError, UnavailableError, from_rpc
 from sybline.client.publishing.publisher import Publisher
 from sybline.client.retries import PAUSE_S, backoff_s
-from sybline.conventions.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY
+from sybline.conventions.identities import CLIENT_NAME_CHARACTERS_MAX, CLIENT_NAME_KEY, RESUMABLE_KEY, RESUME_GRACE_KEY
 from sybline.jobs.cancelling import CANNOT_STOP_KEY
 from sybline.util.large_field import LargeField
 from sybline.v1 import streams_pb2 as pb
@@ -83,6 +83,7 @@ class Subscription:
         self._name = secrets.token_hex(16)  # Members know by it that a new stream continues this consumer (T-9).
         self.backoff = Backoff(connection, queue)
         self.cancels = CancelNotices()
+        self.asks_for_grace = False  # Its messages then outlast a reset, but return later if its process is killed.
         self._prefetch = Prefetch(prefetch)
         self._wakeup = asyncio.Event()
         self._closing = asyncio.Event()
@@ -330,7 +331,8 @@ class Subscription:
         )
         name = (CLIENT_NAME_KEY, quote(self._options.client_name[:CLIENT_NAME_CHARACTERS_MAX], errors="replace"))
         stopping = (CANNOT_STOP_KEY, quote(self.cancels.cannot_stop))
-        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true"), name, stopping))
+        grace = [(RESUME_GRACE_KEY, "true")] if self.asks_for_grace else []
+        call = open_stream(metadata=(*session.metadata, (RESUMABLE_KEY, "true"), name, stopping, *grace))
         stream.is_open = self._has_served = True
         stream.on_silence = partial(self._connection.members.leave_silent_member, session.channel)
         if (former := self._resumable) is not None:
