@@ -17,6 +17,7 @@ from tests.simulation.conservation.steps import (
     MISCOUNTED,
     REDRIVEN,
     REMOVED,
+    SPLIT,
     STUCK,
     UNEXPECTED,
     Finding,
@@ -110,6 +111,9 @@ class Checker:
     def _check_messages(self, step: Step, rules: Rules) -> None:
         old = self._world.queues
         changed = [queue for queue in old | dict(step.queues) if old.get(queue) is not step.queues.get(queue)]
+        # A parked message can reach a further target while its own queue looks the same.
+        parking = [queue for queue, held in self._held.items() if any(each.causes for each in held.values())]
+        changed += [queue for queue in parking if changed and queue not in changed]
         copies = self._confirmed(step, rules)
         suspects = set(copies).union(*(self._differences(queue, step.queues.get(queue)) for queue in changed))
         found: dict[int, list[Found]] = defaultdict(list)
@@ -121,8 +125,10 @@ class Checker:
                 if each.message in suspects:
                     found[each.message].append((queue, each))
         explained = [_explanations(rules, each, copies[each], found[each]) for each in sorted(suspects)]
-        self._check_counters(step, changed, explained)
-        self._record(step, changed, [each for explanations in explained for each in explanations[0]])
+        told = self._check_counters(step, changed, explained)
+        # A target may have dropped a dead letter at once, or may still be owed it. Only the counters show which.
+        best = [min(each, key=lambda one: len(_tally(one) - told)) for each in explained]
+        self._record(step, changed, [each for explanation in best for each in explanation])
 
     def _confirmed(self, step: Step, rules: Rules) -> dict[int, list[Copy]]:
         """Return the copies that the publishes of a step must make."""
@@ -170,8 +176,10 @@ class Checker:
                     for each in step.queues[queue].messages
                 }
 
-    def _check_counters(self, step: Step, changed: Sequence[str], explained: Sequence[list[Explanation]]) -> None:
-        """Compare the counters and the replies with the fewest and the most exits that explain the step."""
+    def _check_counters(
+        self, step: Step, changed: Sequence[str], explained: Sequence[list[Explanation]]
+    ) -> "Counter[tuple[str, ...]]":
+        """Compare the counters and the replies with the fewest and the most exits, and return the counted exits."""
         least, most = Counter[tuple[str, ...]](), Counter[tuple[str, ...]]()
         for explanations in explained:
             tallies = [_tally(each) for each in explanations]
@@ -192,6 +200,7 @@ class Checker:
         for key, number in claims:
             if not least[key] <= number <= most[key]:
                 raise Finding(MISCOUNTED, f"{' '.join(key)}: {number} instead of {least[key]} to {most[key]}")
+        return told
 
     def _check_parked(self, rules: Rules, *, has_lanes: bool) -> None:
         """A dead letter waits only for a route, for room, or behind one for the same queue (dead-letters.md)."""
@@ -219,7 +228,7 @@ class Checker:
 
 
 def _tally(explanation: Explanation) -> "Counter[tuple[str, ...]]":
-    exits = [each for each in explanation if isinstance(each, Exit) and each.counter != MERGED]
+    exits = [each for each in explanation if isinstance(each, Exit) and each.counter not in (MERGED, SPLIT)]
     return Counter([each[:3] for each in exits] + [each[:1] for each in exits])
 
 
@@ -274,6 +283,9 @@ def _explain(rules: Rules, copies: Sequence[Copy], found: Sequence[Found]) -> It
             tried.add(listed[2:])
             for rest in _explain(rules, others, [*found[:at], *found[at + 1 :]]):
                 yield stayed, *rest
+            for owing, way in rules.splits(stayed):
+                for rest in _explain(rules, [*others, *way.arrivals], [*found[:at], *found[at + 1 :]]):
+                    yield owing, way, *rest
     for way in rules.exits(copy):
         for rest in _explain(rules, [*others, *way.arrivals], found):
             yield way, *rest

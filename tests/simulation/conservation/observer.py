@@ -133,6 +133,7 @@ def _read_options(stats: QueueStats) -> Options:
         message_ttl_ms=policy.message_ttl_ms or math.inf,
         max_priority=policy.max_priority,
         dead_letter_queue=stats.dead_letters,
+        keeps_only_failures=stats.keeps_only_failures,
         source=stats.source,
         dead_letter_exchange=policy.dead_letter_exchange if is_routed else None,
         dead_letter_routing_key=policy.dead_letter_routing_key,

@@ -22,6 +22,7 @@ class Options:
     message_ttl_ms: float = math.inf
     max_priority: int = 0
     dead_letter_queue: str = ""  # Its own.
+    keeps_only_failures: bool = False  # It has got that queue without `dead_letters` (dead-letters.md).
     source: str = ""  # The queue whose own dead-letter queue this is.
     dead_letter_exchange: str | None = None  # "" is the default exchange.
     dead_letter_routing_key: str = ""

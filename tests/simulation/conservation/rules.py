@@ -16,6 +16,7 @@ from tests.simulation.conservation.steps import (
     MERGED,
     REDRIVEN,
     REMOVED,
+    SPLIT,
     Deaths,
     Listing,
     Published,
@@ -50,6 +51,7 @@ class Copy(NamedTuple):
     has_lapsed: bool = False  # It may expire whatever the clock says, which may have jumped back since.
     hops: int = 0  # Its moves in the present step.
     has_cc: bool = True  # False once a queue has replaced its routing keys (routing.md).
+    owed: frozenset[str] = frozenset()  # The targets that it is parked for, once others have it (dead-letters.md).
 
     def __str__(self) -> str:
         return f"{self.state} in {self.queue} (key {self.key!r}, expires {self.expires_ms}, deaths {self.deaths})"
@@ -76,6 +78,8 @@ def dead_letter_targets(copy: Copy, options: Options, topology: Topology) -> tup
     if options.dead_letter_exchange is None:
         return topology.queues & {options.dead_letter_queue}, copy.key
     key = options.dead_letter_routing_key or copy.key
+    if copy.owed:
+        return topology.queues & copy.owed, key
     cc = copy.message.cc if copy.has_cc and not options.dead_letter_routing_key else ()
     targets = topology.route(options.dead_letter_exchange, key, *cc)
     if not options.dead_letter_exchange and (options.is_from_amqp or not targets):  # The key may name a queue.
@@ -183,8 +187,8 @@ class Rules:
     def _is_owed(self, copy: Copy) -> bool:
         """Return whether a copy is due at a dead-letter target, and must outlive its queue (queues.md)."""
         is_overdue = copy.expires_ms + copy.late_ms <= self._step.now_ms and copy.state not in ("leased", "scheduled")
-        is_due = is_overdue or copy.state == "parked"
         why, options = self.ended[copy.queue], self.options(copy.queue)
+        is_due = (is_overdue and not options.keeps_only_failures) or copy.state == "parked"
         if why == "asked" or not (is_due and options.has_target):
             return False
         if why == "idle":
@@ -232,6 +236,22 @@ class Rules:
             for size in range(1, min(len(missable), len(way.arrivals) - 1) + 1):
                 for missed in combinations(missable, size):
                     yield way._replace(arrivals=tuple(each for each in way.arrivals if each not in missed))
+        if reason in _BY_CONSUMER and any(world.queues[copy.queue].options.keeps_only_failures for world in worlds):
+            yield Exit(copy.queue, REMOVED, reason)  # Its consumer may have used AMQP, or have fetched it.
+
+    def splits(self, copy: Copy) -> Iterator[tuple[Copy, Exit]]:
+        """Yield each way in which a parked copy may have reached some targets, and stayed for the full ones."""
+        is_behind = any(each.owed for each in self._held.get(copy.queue, {}).values() if each.id != copy.id)
+        for way in (each for reason in copy.causes for each in self.dead_letter(copy, reason)):
+            full = [
+                each.queue
+                for each in way.arrivals
+                if is_behind or each.queue == copy.queue or self.was_full(each.queue)
+            ]
+            for size in range(1, min(len(full), len(way.arrivals) - 1) + 1):
+                for owed in map(frozenset, combinations(full, size)):
+                    taken = tuple(each for each in way.arrivals if each.queue not in owed)
+                    yield copy._replace(owed=owed, causes=(way.reason,)), way._replace(counter=SPLIT, arrivals=taken)
 
     def _may_miss(self, queue: str) -> bool:
         """Return whether a queue may miss a dead letter that another one takes."""
@@ -240,11 +260,13 @@ class Rules:
 
     def _dead_letter_in(self, world: World, copy: Copy, reason: str) -> Exit | None:
         options = world.queues[copy.queue].options
-        if not options.has_target:
+        if not options.has_target or (options.keeps_only_failures and reason not in _BY_CONSUMER):
             return Exit(copy.queue, REMOVED, reason)
         targets, key = dead_letter_targets(copy, options, world.topology)
         if not targets:
-            return Exit(copy.queue, REMOVED, "unroutable") if options.drop_unroutable_dead_letters else None
+            return (
+                Exit(copy.queue, REMOVED, "unroutable") if options.drop_unroutable_dead_letters or copy.owed else None
+            )
         deaths = _with_death(copy.deaths or (), copy.queue, reason)
         targets = targets.difference(_left_unasked(deaths))
         if not targets:

@@ -13,6 +13,7 @@ Deaths = tuple[tuple[str, str, int], ...]  # `dead_letter.deaths`: queue, reason
 Tally = Counter[tuple[str, str]]  # Messages that left a queue, by counter and reason.
 UNIQUE_KEYS = "uvw"
 MERGED = "merged"  # No counter has it, because the queue has the message all the same.
+SPLIT = "split"  # Some targets have a dead letter. It counts once the last one has it.
 REMOVED, DEAD_LETTERED, REDRIVEN, ACKED = "removed", "dead-lettered", "redriven", "acked"
 LOST, UNEXPECTED, STUCK, MISCOUNTED = "lost", "unexpected", "stuck", "miscounted"
 

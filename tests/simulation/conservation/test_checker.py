@@ -209,3 +209,19 @@ def test_group_that_is_held_or_served_against_its_limits_is_detected(is_paused: 
 def test_random_simulations_find_message_loss_in_state_version_3() -> None:
     violations = (simulate("conservation", seed, state_version=3).violation for seed in range(40))
     assert any(each is not None and each.kind == LOST for each in violations)
+
+
+def test_dead_letter_reaches_each_of_its_targets_when_that_has_room() -> None:
+    script = Script(versions.KNOWN)
+    for queue, size in (("free", 9), ("first", 1), ("last", 1)):
+        script.create(queue, size)
+        script.do(commands.Bind(CALLER, queue, "failed"))
+        script.publish(queue)
+    script.create("jobs", dead_letter_routing_key="failed")
+    script.publish("jobs")
+    script.reject_all("jobs")
+    for queue in ("first", "last"):
+        assert len(list(script.machine.peek("jobs", 0))) == 1
+        script.do(commands.Purge(CALLER, queue))
+        script.tick(1_000)
+    assert [len(list(script.machine.peek(each, 0))) for each in ("jobs", "free", "first", "last")] == [0, 2, 1, 1]
