@@ -177,6 +177,12 @@ DRAIN_EVENTS: Final = Patch(
     "drain_events",
     "If a greenlet's ack notices a lost connection first, kombu reconnects silently, without any consumer.",
 )
+RETRY_SLEEP: Final = Patch(
+    "worker",
+    "kombu.utils:functional",
+    "sleep",
+    "gevent imports this module while it patches, so a pause between two connects would stop every running task.",
+)
 CONSUME: Final = Patch(
     "worker",
     "kombu:Consumer",

@@ -40,7 +40,9 @@ USED: Final = {
         "amqp.transport:SSLTransport": "_wrap_socket(sock,context,*)",
     },
     "worker": {
-        "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback) get_state(task_id)",
+        "celery.backends.base:Backend": "_call_task_errbacks(request,exc,traceback) get_state(task_id) "
+        "mark_as_done(task_id,*)",
+        "billiard.queues:_SimpleQueue": "_reader",
         "celery.concurrency.base:BasePool": "apply_async(target,*) on_apply(*)",
         "ssl:SSLSocket": "_sslobj",
         "kombu:Consumer": "_active_tags",

@@ -109,6 +109,10 @@ class OutgoingTask:
         is_own = not is_follow_up() and (not request.chord or self.call.get("replaced_task_nesting"))
         return bool(is_own or self.call.get("parent_id") == request.id)
 
+    def ends_ancestor(self) -> bool:
+        """Return whether it is a link or a retry, which Celery sends once its ancestor's own code has ended."""
+        return self.ancestor is not None and (self.is_link() or self.call.get("task_id") == self.ancestor.id)
+
     def inherit_age(self, options: dict[str, Any]) -> dict[str, Any]:
         """Return the options with the origin and the time that tell this job from others with its id or stamp."""
         if origin := getattr(self.ancestor, LINEAGE_HEADER, None):

@@ -32,7 +32,7 @@ from sybline.celery.application.senders.results import ResultSending, choose_poo
 from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.application.senders.task_headers import TaskHeaders, resend_headers
 from sybline.celery.application.workers.result_guards import outlast
-from sybline.celery.application.workers.time_limits import stopped_clock
+from sybline.celery.application.workers.time_limits import note_outcome, stopped_clock
 from sybline.celery.channels import uses_amqp
 from sybline.celery.messages import ETA_HEADER, pack_properties
 from sybline.celery.mixins import Extension, extend
@@ -112,6 +112,8 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
     settings = read_setting(app, "broker_transport_options")
     task.parent, task.waits_for_room = task.continued_request(app), task.outlasts_outage(app)
     task.ancestor = task.find_ancestor(app) if _task_stack.stack else None
+    if task.ends_ancestor():
+        note_outcome()
     if task.is_link() and _is_cancelled(app):
         return app.AsyncResult(task.call.get("task_id") or uuid())  # The later links of a revoked task stay pending.
     attempts = connections.new_send(settings, continues_job=task.waits_for_room)

@@ -1,10 +1,13 @@
 """With gevent or eventlet, remote control and events use greenlets that Celery does not restart. Its loop does here."""
 
+import time
 from typing import Any
 
 from celery import bootsteps
 from celery.worker.consumer import Control
+from kombu.utils import functional
 
+from sybline.celery import patches
 from sybline.celery.mixins import Extension, extend, with_mixin
 
 
@@ -17,6 +20,7 @@ class GreenConnections(bootsteps.Step):  # type: ignore[misc]  # celery is not c
         return bool(consumer.uses_amqp and consumer.pool.is_green)
 
     def create(self, consumer: Any) -> None:
+        patches.RETRY_SLEEP.apply(functional, time.sleep)
         consumer.app.events.Dispatcher = with_mixin(consumer.app.events.Dispatcher, _Dispatcher)
         for step in consumer.steps:
             if isinstance(step, Control):

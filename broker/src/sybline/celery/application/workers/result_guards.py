@@ -20,7 +20,7 @@ from celery.backends.rpc import RPCBackend
 
 from sybline.celery.application import chords
 from sybline.celery.application.workers.background import BackgroundCalls
-from sybline.celery.application.workers.time_limits import stopped_clock
+from sybline.celery.application.workers.time_limits import note_outcome, stopped_clock
 from sybline.client.amqp_workers.outages import is_outage, outlast_outage
 
 _STALE_S: Final = 1.0
@@ -154,7 +154,12 @@ class ResultGuard(chords.ChordCounting):
     def get_state(self, task_id: str) -> Any:
         return self._inherited.get_state(task_id) if _deferred_to.get() is None else states.PENDING
 
+    def mark_as_done(self, task_id: str, *values: Any, **options: Any) -> Any:
+        _note_if_own(task_id)
+        return super().mark_as_done(task_id, *values, **options)  # type: ignore[misc]  # see `extend`
+
     def mark_as_failure(self, task_id: str, *values: Any, **options: Any) -> Any:
+        _note_if_own(task_id)
         return self._end_task(partial(super().mark_as_failure, task_id, *values, **options), task_id, options)
 
     def mark_as_revoked(self, task_id: str, *values: Any, **options: Any) -> Any:
@@ -184,6 +189,12 @@ class ResultGuard(chords.ChordCounting):
         if len(calls) >= _DEFERRED_MAX:
             raise OverflowError(f"{_DEFERRED_MAX} results of this worker are waiting for the result backend")
         calls.submit(store_unless_started)
+
+
+def _note_if_own(task_id: str) -> None:
+    """A task may also store the results of others, or run one eagerly."""
+    if is_received(running := _running_request()) and running.id == task_id:
+        note_outcome()
 
 
 def _raise_if_hung(backend: Any, task_id: str) -> None:

@@ -33,7 +33,7 @@ class RunClock:
     """The waits of one run."""
 
     def __init__(self, path: Path | None = None) -> None:
-        self._path = path
+        self._path, self.has_outcome = path, False
         self.began_s, self.waited_s, self.stopped_s = monotonic(), 0.0, 0.0
 
     def used_s(self) -> float:
@@ -62,6 +62,13 @@ def stopped_clock() -> Iterator[None]:
     finally:
         waited_s, clock.stopped_s = monotonic() - clock.stopped_s, 0.0
         clock.waited_s += waited_s if waited_s >= _WAIT_S_MIN else 0.0
+        clock.save()
+
+
+def note_outcome() -> None:
+    """Give the end of the running task its limits anew. A kill would fail a task whose result or links are stored."""
+    if (clock := _clock.get()) is not None and not clock.has_outcome:
+        clock.waited_s, clock.has_outcome = clock.waited_s + clock.used_s(), True
         clock.save()
 
 
@@ -108,9 +115,12 @@ class _PostponingHandler(Extension):
 
 def _fire_if_due(handler: Any, fire: Callable[[Any], None], is_soft: bool, job: Any) -> None:
     request: Any = getattr(job._timeout_callback, "__self__", None)
-    if (clock := _read_clock(handler, job, request)) is None:
+    process = next((each for each in handler.processes if each.pid == job._worker_pid), None)
+    folder = getattr(request, "request_dict", {}).get("properties", {}).get(_PROPERTY)
+    if process is None or not folder:
         fire(job)
         return
+    clock = _read_clock(_path_of(folder, process), job)
     limit_s = (job._soft_timeout or handler.t_soft) if is_soft else (job._timeout or handler.t_hard)
     postponed = vars(job).setdefault("sybline_postponed", set())
 
@@ -119,24 +129,28 @@ def _fire_if_due(handler: Any, fire: Callable[[Any], None], is_soft: bool, job: 
         if not job.ready():
             _fire_if_due(handler, fire, is_soft, job)
 
-    if (left_s := limit_s - clock.used_s()) <= 0:
+    left_s = 0.0 if clock is None else limit_s - clock.used_s()
+    if left_s <= 0 and not _has_reported(process):
         fire(job)
     elif is_soft not in postponed:  # A stopping pool reports a limit again each second.
         postponed.add(is_soft)
         request.job_consumer.timer.call_after(max(left_s, _POLL_S), check_again)
 
 
-def _read_clock(handler: Any, job: Any, request: Any) -> RunClock | None:
+def _read_clock(path: Path, job: Any) -> RunClock | None:
     """Return the clock of a run that has waited, or is waiting."""
-    process = next((each for each in handler.processes if each.pid == job._worker_pid), None)
-    folder = getattr(request, "request_dict", {}).get("properties", {}).get(_PROPERTY)
-    if folder and process is not None:
-        with suppress(OSError, struct.error):  # No run of this process has called the backend.
-            clock = RunClock()
-            clock.began_s, clock.waited_s, clock.stopped_s = _RECORD.unpack(_path_of(folder, process).read_bytes())
-            if clock.began_s >= job._time_accepted and (clock.waited_s or clock.stopped_s):
-                return clock
+    with suppress(OSError, struct.error):  # No run of this process has called the backend.
+        clock = RunClock()
+        clock.began_s, clock.waited_s, clock.stopped_s = _RECORD.unpack(path.read_bytes())
+        if clock.began_s >= job._time_accepted and (clock.waited_s or clock.stopped_s):
+            return clock
     return None
+
+
+def _has_reported(process: Any) -> bool:
+    """Return whether the end of a run is unread. After a reconnect, the loop fires its timers before it reads."""
+    pipe = process.outq._reader if hasattr(process, "outq") else None  # In the blocking pool, a thread reads the ends.
+    return pipe is not None and not pipe.closed and bool(pipe.poll(0))
 
 
 # --- gevent ---
@@ -154,16 +168,21 @@ class _GeventPool(Extension):
 
 def _run_within(limit_s: float, target: Callable[..., Any], /, *values: Any, **options: Any) -> Any:
     gevent = sys.modules["gevent"]
-    task, clock = gevent.getcurrent(), RunClock()
+    task, loop, clock = gevent.getcurrent(), gevent.get_hub().loop, RunClock()
     _clock.set(clock)
+    timer = loop.timer(limit_s)
 
     def watch() -> None:
-        while (left_s := limit_s - clock.used_s()) > 0:
-            gevent.sleep(max(left_s, _POLL_S) if clock.stopped_s else left_s)
-        task.kill(gevent.Timeout(limit_s), block=False)
+        nonlocal timer
+        if (left_s := limit_s - clock.used_s()) <= 0:
+            task.throw(gevent.Timeout(limit_s))  # `kill` would let the task run first, and it might end meanwhile.
+            return
+        timer.close()
+        timer = loop.timer(max(left_s, _POLL_S) if clock.stopped_s else left_s)
+        timer.start(watch, update=True)
 
-    watcher = gevent.spawn(watch)
+    timer.start(watch, update=True)
     try:
         return target(*values, **options)
     finally:
-        watcher.kill(block=False)
+        timer.close()
