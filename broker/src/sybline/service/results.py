@@ -11,6 +11,7 @@ from sybline.delivery.batcher import Outcome
 from sybline.delivery.bodies import BodyReader, MemoryRequest
 from sybline.delivery.multiplexer import reply_or_raise, set_outcome
 from sybline.errors import Overloaded, PublishBlocked
+from sybline.replication.interface import ReplicationStatus
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
 from sybline.service.error_mapping import rejection_error
@@ -117,11 +118,7 @@ class ResultOperations:
         keys = {hash_key(call.caller.vhost, _check_key(each, "keys")): each for each in request.keys}
         if request.queue:
             check_queue_name(request.queue, field="queue")
-        needed = _permission(request, request.queue)
-        await self._gate.catch_up_and_authorize(call, needed, (request.queue,) if request.queue else ())
-        if request.wait_ms:
-            await self._wait(call, request, keys)
-            self._gate.check_permission(call, needed)
+        await self._catch_up_and_wait(call, request, keys)
         find, response = self._finder(call, request), pb.GetResultsResponse()
         wanted: dict[str, FoundResult] = {}
         size = 0
@@ -166,6 +163,20 @@ class ResultOperations:
                 result.value = result.value[:value_bytes_max]
 
     # --- waiting ---
+    async def _catch_up_and_wait(self, call: Call, request: pb.GetResultsRequest, keys: dict[bytes, str]) -> None:
+        """On the leader, the commit that ends a wait takes the place of the read barrier."""
+        needed, names = _permission(request, request.queue), (request.queue,) if request.queue else ()
+        if request.wait_ms and (before := self._log.status()).role == "leader":
+            await self._gate.authorize_operation(call, needed, names)
+            await self._wait(call, request, keys)
+            if not _has_committed_since(before, self._log.status()):
+                await self._gate.catch_up(call)
+        else:
+            await self._gate.catch_up_and_authorize(call, needed, names)
+            if request.wait_ms:
+                await self._wait(call, request, keys)
+        self._gate.check_permission(call, needed, names)
+
     async def _wait(self, call: Call, request: pb.GetResultsRequest, keys: dict[bytes, str]) -> None:
         waiter, pending = _Waiter(keys), set(keys)
         wait_s = min(min(request.wait_ms, limits.FETCH_WAIT_MS_MAX) / 1000, call.wait_s())
@@ -206,6 +217,11 @@ class ResultOperations:
             for waiter in self._waiters.get(hashed, ()):
                 waiter.changed.add(hashed)
                 waiter.woken.set()
+
+
+def _has_committed_since(leader: ReplicationStatus, now: ReplicationStatus) -> bool:
+    """Return whether a leader has applied a later entry of its own term. That proves all that a read barrier does."""
+    return (now.term, now.leader) == (leader.term, leader.member) and now.applied_index > leader.last_index
 
 
 def _permission(request: pb.GetResultsRequest, queue: str) -> GuardedOperation:

@@ -51,6 +51,21 @@ async def test_wait_gets_progress_and_the_end_also_after_a_lost_connection(amqp,
         await to_thread(list, reader.wait(["job"], 0))
 
 
+@pytest.mark.parametrize(("is_leader", "barriers"), [(True, 0), (False, 1)])
+async def test_only_the_leaders_own_later_commit_spares_a_wait_its_read_barrier(amqp, connect, is_leader, barriers):
+    reader, writer, log = connect(), connect(), amqp.api.log
+    for each in (reader, writer):
+        await to_thread(each.get, ["logs in"])
+    log.is_leader, before = is_leader, log.barriers
+    result = asyncio.ensure_future(to_thread(next, reader.wait(["job"], HANG_S)))
+    await wait_for(lambda: amqp.context.services.results._waiters, what="the reader waits")
+    await to_thread(writer.store, NewResult(queue="q", key="job"))
+    await result
+    assert log.barriers - before == barriers
+    await to_thread(list, reader.wait(["job"], HANG_S))
+    assert log.barriers - before == barriers + 1
+
+
 async def test_many_and_large_results_are_stored_and_read_in_batches_during_an_alarm(amqp, connect) -> None:
     amqp.api.log.short, results = ResourceAlarm(1, Resource.MEMORY), connect()
     values = {str(number): b"" for number in range(1_100)} | {name: name.encode() * 900_000 for name in "abc"}
