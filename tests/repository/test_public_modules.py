@@ -20,7 +20,7 @@ PINNED = {
     "sybline.celery.beat": "Scheduler",
     "sybline.django": "DummyBackend ImmediateBackend SyblineBackend",
     "sybline.dramatiq": "JobCancelled JobMiddleware SyblineBroker UnsupportedBrokerError",
-    "sybline.taskiq": "DuplicateJobError JobCancelledError SyblineBroker WorkerLostError",
+    "sybline.taskiq": "DuplicateJobError JobCancelledError JobReplacedError SyblineBroker WorkerLostError",
     "sybline.tracing": "instrument uninstrument",
     "sybline.testing": "broker",
     "sybline.testing.fixtures": "Job FixtureMember VirtualHost sybline_member sybline_vhost",

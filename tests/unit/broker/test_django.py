@@ -110,3 +110,26 @@ def test_the_outcome_corrects_a_record(
     _, current = Records(SimpleNamespace(amqp=SimpleNamespace(sybline_tunnel=tunnel))).read("7")
     assert (current and current.status) == status
     assert [path.rpartition(".")[2] for path, _ in (current.errors if current else [])] == errors
+
+
+@pytest.mark.parametrize(
+    ("newest", "sent", "started", "status"),
+    [
+        (12, 11, None, "FAILED"),
+        (11, 12, None, "READY"),  # Two senders have raced, and either call may be the one that waits.
+        (11, None, None, "READY"),
+        (11, 13, 12, "FAILED"),
+        (10, 11, 9, "READY"),
+    ],
+)
+def test_only_a_call_that_was_surely_later_replaces_a_debounced_one(
+    monkeypatch: pytest.MonkeyPatch, newest: int, sent: int | None, started: int | None, status: str
+) -> None:
+    monkeypatch.setattr("sybline.django.records._now", lambda: "2027-01-01")
+    call = {"path": "shop.add", "backend": "default", "queue": "default", "priority": 0, "args": [], "kwargs": {}}
+    record = TaskRecord(id="7", ttl_ms=1, debounce_key="k", enqueued_at="2027-01-01", **call)
+    results = [Result(key="django:7", value=json.dumps(vars(record)).encode(), revision=10)]
+    results += [Result(key=key, revision=at) for key, at in (("k", newest), ("django:sent:7", sent)) if at]
+    results += [Result(key="started:k", value=b"%d" % started)] if started else []
+    tunnel = SimpleNamespace(call=lambda *_, **__: GetResultsResponse(results=results))
+    assert Records(SimpleNamespace(amqp=SimpleNamespace(sybline_tunnel=tunnel))).read("7")[1].status == status

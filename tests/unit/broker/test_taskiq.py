@@ -1,6 +1,7 @@
 """`sybline.taskiq` with taskiq's own receiver, on the in-process broker."""
 
 import asyncio
+import sys
 import threading
 from contextlib import asynccontextmanager
 from typing import Annotated
@@ -21,7 +22,7 @@ from taskiq.kicker import AsyncKicker
 from taskiq.receiver import Receiver
 
 import sybline.testing
-from sybline.taskiq import DuplicateJobError, JobCancelledError, SyblineBroker, WorkerLostError
+from sybline.taskiq import DuplicateJobError, JobCancelledError, JobReplacedError, SyblineBroker, WorkerLostError
 from tests.support.waiting import HANG_S, wait_for, wait_until
 
 
@@ -172,6 +173,24 @@ async def test_debounced_call_replaces_the_waiting_one(broker):
     assert [(each.id, each.state) for each in await list_jobs(broker)] == [(sent[1].task_id, "scheduled")]
 
 
+async def test_replaced_call_gets_a_result_when_the_newer_one_starts(broker):
+    started, release = [], asyncio.Event()
+
+    @broker.task(debounce=0.001)
+    async def job():
+        started.append(None)
+        await release.wait()
+
+    replaced, running = await job.kiq(), await job.kiq()
+    async with working(broker):
+        assert isinstance((await result_of(replaced)).error, JobReplacedError)
+        newer = await job.kiq()
+        await wait_for(lambda: len(started) == 2, what="both run")
+        assert not await running.is_ready()
+        release.set()
+        assert not any([(await result_of(each)).is_err for each in (running, newer)])
+
+
 async def test_shared_task_has_its_options(broker, monkeypatch):
     monkeypatch.setattr(SyblineBroker, "global_task_registry", async_shared_broker.global_task_registry)
     job = async_shared_broker.task("shared", tenant="account", unique=True)(lambda account: None)
@@ -191,6 +210,8 @@ async def test_label_that_is_none_is_not_given(broker):
 
 
 async def test_wrong_options_are_named(broker):
+    with pytest.raises(TypeError, match="'result'"):
+        SyblineBroker(result="1d")
     with pytest.raises(ValueError, match="tenant names 'acount'"):
         broker.task(tenant="acount")(lambda account: None)
     for label, text in {"unique": "option of the task", "delay": "job: the label delay must be a number"}.items():
@@ -220,6 +241,28 @@ async def test_worker_holds_only_what_it_may_run_and_finishes_that_when_it_stops
         release.set()
     await wait_for_jobs(broker, *["waiting"] * 5)
     assert started == [0, 1, 2]
+
+
+async def test_worker_holds_only_as_many_plain_functions_as_it_has_threads(broker, monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["worker", "shop:broker", "--max-threadpool-threads=2"])
+    broker.is_worker_process, started, release = True, [], threading.Event()
+
+    @broker.task
+    async def on_loop():
+        started.append(None)
+        while not release.is_set():
+            await asyncio.sleep(0.01)
+
+    plain = broker.task("plain")(lambda: started.append(None) or release.wait(HANG_S))
+    sent = [await each.kiq() for each in [on_loop] * 5 + [plain] * 5]
+    async with working(broker):
+        try:
+            await wait_for(lambda: len(started) >= 7, what="seven jobs run")
+            await broker.client.store_result("taskiq", "barrier", b"")  # A further lease would be applied by then.
+            assert (await broker.client.queue_info("taskiq")).ready == 3
+        finally:
+            release.set()
+        assert not any([(await result_of(each)).is_err for each in sent])
 
 
 async def test_cancelled_job_is_stopped_and_not_retried(broker):

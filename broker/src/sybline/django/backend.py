@@ -70,7 +70,7 @@ class SyblineBackend(base.BaseTaskBackend):  # type: ignore[misc]  # django is n
             ttl_ms=ttl_of(self),
             **call,
         )
-        self._records.add(record, headers.delay_headers().get(DELAY_HEADER, 0))
+        self._records.add(record, delay_ms := headers.delay_headers().get(DELAY_HEADER, 0))
         try:
             is_duplicate = own.apply_async(task_id=record.id, **timed, **route(self.app, task)).is_duplicate
         except OperationalError as error:
@@ -79,6 +79,8 @@ class SyblineBackend(base.BaseTaskBackend):  # type: ignore[misc]  # django is n
             dropped = replace(record, is_duplicate=True).failed(TaskRevokedError("dropped as a duplicate"))
             self._records.save(dropped)
             return dropped.to_result(task)
+        if key:
+            self._records.note_sent(record, delay_ms)
         task_enqueued.send(type(self), task_result=(result := record.to_result(task)))
         return result
 

@@ -2,6 +2,9 @@
 
 A task has two keys. `django:ID` has its record. `ID` has its outcome, as for any job: the job's page shows it, and a
 cancel replaces it. While the task runs, its worker renews that key, so a reader can tell if the worker has died.
+
+The broker does not report which debounced call it has replaced. So each such call stores a mark before it is sent,
+which replaces the calls that were confirmed by then. A second mark, at a start, decides among those that have raced.
 """
 
 import json
@@ -18,6 +21,7 @@ from django.utils import timezone
 from sybline import limits
 from sybline.client.amqp_workers.results import ResultStore
 from sybline.client.amqp_workers.tunnel import CALL_S
+from sybline.client.debouncing import REPLACED_TEXT, mark_start, start_key
 from sybline.django.declarations import find_task
 from sybline.jobs.results import read_ttl_ms
 from sybline.v1.results_pb2 import NewResult
@@ -63,7 +67,7 @@ class TaskRecord:
     kwargs: dict[str, Any]
     ttl_ms: int
     run_after: str | None = None
-    debounce_key: str = ""  # Each debounced call stores its id here. One that is newer than the record has replaced it.
+    debounce_key: str = ""  # That of the marks.
     is_duplicate: bool = False
     status: str = "READY"
     enqueued_at: str = field(default_factory=_now)
@@ -116,14 +120,22 @@ class Records:
         """Store the record of a call that is about to be sent."""
         waiting_ms = record.ttl_ms if record.debounce_key else max(record.ttl_ms, _UNFINISHED_MS)
         own, mark = _pack(record, delay_ms + waiting_ms), record.debounce_key
-        marks = [NewResult(queue=own.queue, key=mark, value=record.id.encode(), ttl_ms=own.ttl_ms)] if mark else []
+        marks = [NewResult(queue=own.queue, key=mark, ttl_ms=own.ttl_ms)] if mark else []
         self._results.store(own, *marks, timeout_s=self._timeout_s)  # A record that is rejected replaces no call.
+
+    def note_sent(self, record: TaskRecord, delay_ms: int) -> None:
+        """Store that the broker has confirmed a debounced call."""
+        kept_ms = min(delay_ms + record.ttl_ms, limits.RESULT_TTL_MS_MAX)
+        sent = NewResult(queue=record.queue, key=f"django:sent:{record.id}", ttl_ms=kept_ms)
+        self._results.store(sent, timeout_s=self._timeout_s)
 
     def save(self, record: TaskRecord, origin: int = 0, delay_ms: int = 0) -> bool:
         """Store a later state. Return False if it does not count, because the task has been cancelled or has ended."""
         kept_ms = record.ttl_ms if record.status in _RANKS else delay_ms + max(record.ttl_ms, _UNFINISHED_MS)
-        both = _pack_outcome(record, origin), _pack(record, kept_ms)
-        return bool(self._results.store(*both, timeout_s=self._timeout_s).stored[0])
+        new = [_pack_outcome(record, origin), _pack(record, kept_ms)]
+        if record.debounce_key and record.status == "RUNNING":
+            new.append(mark_start(record.queue, record.debounce_key, origin, record.ttl_ms))
+        return bool(self._results.store(*new, timeout_s=self._timeout_s).stored[0])
 
     def renew(self, record: TaskRecord, origin: int) -> None:
         """Show that a running task's process is alive."""
@@ -136,11 +148,15 @@ class Records:
             return None, None
         stored = json.loads(found[key].value)  # A later release may add fields.
         record = TaskRecord(**{each.name: stored[each.name] for each in fields(TaskRecord) if each.name in stored})
-        if record.status == "READY" and (mark := record.debounce_key):
-            newest = self._results.get([mark], queue=record.queue, timeout_s=self._timeout_s).get(mark)
-            if newest is not None and newest.value != job_id.encode() and newest.revision > found[key].revision:
-                return record, record.failed(TaskRevokedError("replaced by a newer call of this debounced task"))
+        if record.status == "READY" and record.debounce_key and self._is_replaced(record, found[key].revision):
+            return record, record.failed(TaskRevokedError(REPLACED_TEXT))
         return record, _apply_outcome(record, found.get(job_id))
+
+    def _is_replaced(self, record: TaskRecord, revision: int) -> bool:
+        keys = record.debounce_key, f"django:sent:{record.id}", start_key(record.debounce_key)
+        newest, sent, started = map(self._results.get(keys, queue=record.queue, timeout_s=self._timeout_s).get, keys)
+        is_followed = newest is not None and sent is not None and newest.revision > max(sent.revision, revision)
+        return is_followed or (started is not None and int(started.value) > revision)
 
 
 def _apply_outcome(record: TaskRecord, outcome: Any) -> TaskRecord | None:

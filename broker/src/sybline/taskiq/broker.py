@@ -23,9 +23,10 @@ from sybline.jobs.results import read_ttl_ms
 from sybline.jobs.support import explain_missing_defaults, read_history_ms
 from sybline.taskiq.results import DuplicateJobError, SyblineResultBackend, failed_with
 from sybline.taskiq.runs import find_run, log, outlast_outage
-from sybline.taskiq.sending import JobTask, Outgoing, prepare
+from sybline.taskiq.sending import JobTask, Outgoing, find_debounce_key, prepare
 from sybline.taskiq.worker import Worker
 from sybline.util.error_texts import describe_error
+from sybline.util.signatures import read_signature
 from sybline.v1 import queues_pb2 as pb
 
 _PREPARE_PAUSE_S: Final = 5.0
@@ -62,6 +63,7 @@ class SyblineBroker(AsyncBroker):
         **options: Any,
     ) -> None:
         super().__init__()
+        read_signature(connect).bind(**options)  # A wrong keyword must not wait for the first send.
         self.queue, self.decorator_class = queue, JobTask
         self._send_exceptions, self._history_ms = send_exceptions, read_history_ms(history)
         self._limits = WorkerLimits(read_queue_limits({queue: {}}) | read_queue_limits(queues or {}))
@@ -108,7 +110,11 @@ class SyblineBroker(AsyncBroker):
     # --- sending ---
     async def kick(self, message: BrokerMessage) -> None:
         outgoing = prepare(self, message, self.queue)
-        if (run := find_run(message.task_id)) is not None:
+        run, key = find_run(message.task_id), find_debounce_key(self, message.task_name, outgoing.headers)
+        if key and isinstance(backend := self.result_backend, SyblineResultBackend):
+            note = partial(backend.note_waiting, message.task_id, key, outgoing)
+            await (note() if run is None else outlast_outage(note, "A retry waits for the cluster"))
+        if run is not None:
             if error := self.describe(run.error):
                 outgoing.headers[ERROR_HEADER] = error
             await self.send_follow_up(message.message, outgoing)

@@ -116,6 +116,12 @@ def _find_options(broker: AsyncBroker, name: str, labels: dict[str, Any]) -> tup
     return vars(task)["job_options"], labels
 
 
+def find_debounce_key(broker: AsyncBroker, name: str, headers: Mapping[str, object]) -> str:
+    """Return the unique key of a debounced call or of its retry, and otherwise ""."""
+    own, _ = _find_options(broker, name, {})
+    return str(headers.get(UNIQUE_KEY_HEADER, "")) if own is not None and own.debounce_s else ""
+
+
 def _build_headers(
     broker: AsyncBroker, message: BrokerMessage, own: JobOptions | None, labels: Mapping[str, Any]
 ) -> dict[str, Any]:

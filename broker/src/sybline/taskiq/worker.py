@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import os
 import socket
+import sys
 from collections import deque
 from collections.abc import AsyncGenerator
 from contextlib import suppress
@@ -14,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from taskiq import AckableMessage, TaskiqMessage, TaskiqMiddleware, TaskiqResult
+from taskiq.cli.worker.args import WorkerArgs
 
 from sybline.amqp_codec.properties import DELAY_HEADER
 from sybline.client.consuming.consumer import PREFETCH_MAX
@@ -25,9 +27,9 @@ from sybline.jobs.frameworks import TASKIQ
 from sybline.jobs.retries import read_counter
 from sybline.jobs.unknown_jobs import WAITED_HEADER, headers_of_copy
 from sybline.taskiq.orphans import poll_orphans
-from sybline.taskiq.results import failed_with
+from sybline.taskiq.results import SyblineResultBackend, failed_with
 from sybline.taskiq.runs import Run, current_run, log, outlast_outage
-from sybline.taskiq.sending import Outgoing
+from sybline.taskiq.sending import Outgoing, find_debounce_key
 from sybline.util.error_texts import describe_error
 
 if TYPE_CHECKING:
@@ -36,6 +38,16 @@ if TYPE_CHECKING:
 _PROBE_S: Final = 0.1  # The prefetch doubles with each round trip in this time.
 _ACK_PERIOD_S: Final = 0.005
 _CANNOT_STOP: Final = "its worker can interrupt only the tasks that are `async def`"
+
+
+def _count_threads(broker: "SyblineBroker") -> int:
+    """Return how many plain functions `taskiq worker` can run. It leaves its arguments in `sys.argv`."""
+    if not broker.is_worker_process or sys.argv[:1] != ["worker"]:
+        return PREFETCH_MAX
+    given, cpus = WorkerArgs.from_cli(sys.argv[1:]), os.process_cpu_count() or 1
+    if given.use_process_pool:
+        return given.max_process_pool_processes or cpus
+    return given.max_threadpool_threads or min(32, cpus + 4)  # These are the defaults of `concurrent.futures`.
 
 
 class Outcomes(TaskiqMiddleware):
@@ -63,6 +75,8 @@ class Worker(TaskiqMiddleware):
     A broker is not told how many jobs the receiver may run. But the receiver asks for a job only when it has a free
     slot, so each request shows a lower bound, which becomes the prefetch. Short jobs would never fill the slots. So a
     job keeps its slot until its ack is stored, and a little longer while the bound still rises.
+
+    Any further job may be a plain function. So the prefetch exceeds the `async def` jobs by at most the threads.
     """
 
     broker: "SyblineBroker"
@@ -75,7 +89,8 @@ class Worker(TaskiqMiddleware):
         self._cancels = self._consumer.subscription.cancels
         self._unstarted: deque[Run] = deque()
         self._runs = self._acked_early = 0
-        self._slots = 1
+        self._slots, self._threads = 1, PREFETCH_MAX
+        self._on_loop: set[Run] = set()  # The `async def` jobs, if the threads are a limit.
         self._failing: set[asyncio.Task[None]] = set()
 
     async def listen(self) -> AsyncGenerator[AckableMessage]:
@@ -84,7 +99,9 @@ class Worker(TaskiqMiddleware):
         await broker.prepare_queue()
         others = [each for each in broker.middlewares if not isinstance(each, Worker | Outcomes)]
         broker.middlewares = [self, *others, Outcomes()]
-        self._cancels.cannot_stop = "" if all(map(self._is_async, broker.get_all_tasks())) else _CANNOT_STOP
+        if has_plain := not all(map(self._is_async, broker.get_all_tasks())):
+            self._threads = _count_threads(broker)
+        self._cancels.cannot_stop = _CANNOT_STOP if has_plain else ""
         orphans = asyncio.create_task(poll_orphans(broker))
         try:
             async for message in self._consumer:
@@ -105,13 +122,19 @@ class Worker(TaskiqMiddleware):
 
     def _set_prefetch(self) -> None:
         if not self._consumer.subscription.is_stopped:
-            self._consumer.set_prefetch(max(0, self._slots - self._acked_early))
+            slots = min(self._slots, self._threads + len(self._on_loop))
+            self._consumer.set_prefetch(max(0, slots - self._acked_early))
+
+    def _leave_loop(self, run: Run) -> None:
+        if run in self._on_loop:
+            self._on_loop.remove(run)
+            self._set_prefetch()
 
     def _close_if_done(self) -> None:
         if self._consumer.subscription.is_stopped and not (self._runs or self._failing):
             self._consumer.subscription.close_soon()
 
-    def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
+    async def pre_execute(self, message: TaskiqMessage) -> TaskiqMessage:
         # The receiver starts jobs in the order in which it got them.
         if (run := next((each for each in self._unstarted if each.task_id in (message.task_id, None)), None)) is None:
             return message
@@ -120,7 +143,14 @@ class Worker(TaskiqMiddleware):
             raise asyncio.CancelledError
         if self._is_async(message.task_name):
             self._cancels.stops[run.message.id] = task.cancel
+            if self._threads < PREFETCH_MAX:
+                self._on_loop.add(run)
+                self._set_prefetch()
         current_run.set(run)
+        key = find_debounce_key(self.broker, message.task_name, run.message.headers)
+        if key and isinstance(backend := self.broker.result_backend, SyblineResultBackend):
+            note = partial(backend.note_start, message.task_id, key, run.origin)
+            await outlast_outage(note, "A job waits for the cluster")
         return message
 
     def _begin(self, run: Run) -> asyncio.Task[Any]:
@@ -144,6 +174,8 @@ class Worker(TaskiqMiddleware):
                 await self._store(run.task_id, run.result)  # The receiver has tried only once.
             if self._consumer.subscription.messages:  # More jobs are about to end, and their acks share one request.
                 await asyncio.sleep(-asyncio.get_running_loop().time() % _ACK_PERIOD_S)
+            if not run.is_acked_early:
+                self._leave_loop(run)
             confirmation = self._settle(run, run.failure)
         with suppress(BrokerError):  # The client logs that, and keeps an ack for the member at which it resumes.
             await confirmation
@@ -170,6 +202,7 @@ class Worker(TaskiqMiddleware):
     def _on_done(self, run: Run, task: asyncio.Task[Any]) -> None:
         """Free a job's slot, and end it if the receiver has not. Only a message's first ack, nack or reject counts."""
         self._runs -= 1
+        self._leave_loop(run)
         self._cancels.stops.pop(run.message.id, None)
         if run.is_acked_early:
             self._acked_early -= 1
