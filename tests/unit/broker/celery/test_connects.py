@@ -6,10 +6,13 @@ import ssl
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from kombu.exceptions import OperationalError
 
+from sybline.celery.application import connections
+from sybline.celery.application.workers import resuming
 from sybline.client.amqp_workers import failover
 from tests.support.celery_apps import new_app
 from tests.support.certificates import Authority
@@ -83,3 +86,16 @@ def test_connect_has_a_deadline_without_any_setting() -> None:
     app = new_app("amqp://127.0.0.1")
     app.conf.broker_connection_timeout = None
     assert app.connection().connect_timeout == failover.CONNECT_S
+
+
+def test_worker_resumes_last_at_the_member_that_it_has_lost(monkeypatch) -> None:
+    """That member may be stopping. The others come first, although the worker has left them earlier."""
+    addresses = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]
+    monkeypatch.setattr(connections, "_create_connection", create := Mock(side_effect=ConnectionRefusedError))
+    for each in addresses:
+        failover.avoid(each, "it was silent")
+    consumer = Mock(app=new_app(";".join(f"amqp://{each}" for each in addresses)))
+    resuming.ResumingConsumer._resume(consumer, Mock(), Mock(address=addresses[0]))
+    with failover.Send(), pytest.raises(ConnectionRefusedError):
+        resuming._ResumingConnection(consumer)
+    assert [each.args[1] for each in create.call_args_list] == [*addresses[1:], addresses[0]]

@@ -49,6 +49,7 @@ class Send:
         self.timeout_s, self.continues_job = math.inf if continues_job else timeout_s, continues_job
         self.connect_timeouts = 0
         self.alarm = ""  # The one that it has last waited for.
+        self.last_address = ""  # It connects there only after all others.
         self._ends_s = monotonic() + self.timeout_s
 
     def __enter__(self) -> Self:
@@ -123,7 +124,8 @@ def connect_to_any[T](
 def _try_each[T](
     send: Send, addresses: Sequence[str], connect: Callable[[int, float], T], errors: tuple[type[Exception], ...]
 ) -> T:
-    waiting = deque(sorted(range(len(addresses)), key=lambda at: left_at_s(addresses[at])))
+    ranks = [(each == send.last_address, left_at_s(each)) for each in addresses]
+    waiting = deque(sorted(range(len(addresses)), key=ranks.__getitem__))
     while True:
         at = waiting.popleft()
         try:

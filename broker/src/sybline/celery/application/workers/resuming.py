@@ -19,7 +19,7 @@ from sybline.celery.application.workers.stopping import StoppingConsumer
 from sybline.celery.application.workers.unknown_tasks import UnknownTasks
 from sybline.celery.channels import lease_of
 from sybline.celery.mixins import Extension, extend, with_mixin
-from sybline.client.amqp_workers.failover import Send, raise_if_stopping
+from sybline.client.amqp_workers.failover import Send, current_send, raise_if_stopping
 from sybline.client.amqp_workers.leases import Lease, LeaseChannel, Verdict, WorkerLeases, send_verdict
 from sybline.client.amqp_workers.resuming import RefusedError, ResumeOptions, Resumer
 from sybline.jobs.cancelling import LINEAGE_HEADER
@@ -42,7 +42,7 @@ class ResumingConsumer(StoppingConsumer):
         chosen = ResumeOptions(app.sybline_options.silence_s, app.sybline_options.grace_s)
         self.resumer = Resumer(chosen, partial(_ResumingConnection, self))
         self._resumable: Any = None  # The channel of the tasks.
-        self._has_lost_connection = False
+        self._has_lost_connection, self.lost_address = False, ""
         self.Blueprint = with_mixin(self.Blueprint, RetryingBlueprint)
         super().__init__(partial(_start_unless_released, on_task_request), *values, **options)
 
@@ -84,13 +84,17 @@ class ResumingConsumer(StoppingConsumer):
             connection, channel = self.connection.connection, extend(self.task_consumer.channel, _ResumableChannel)
             channel.leases, channel.by_tag = self.resumer.leases, {}
             channel.leased = LeaseChannel(connection.client_properties, connection.sock.fileno())
-            connection.on_lost = lambda: self.resumer.lose(channel.leased, connection.watch.silent_s)
+            connection.on_lost = partial(self._resume, channel.leased, connection.watch)
             connection.watch.worker_limit_s = self.resumer.silence_s
             self._resumable = channel
             self.keepalive.start()
             # Celery would advise cancelling tasks, as they "cannot be acknowledged", in the name of this module.
             warnings.filterwarnings("ignore", category=CPendingDeprecationWarning, module=__name__)
             channel.queue_declare(extensions.RESUME_QUEUE, passive=True, arguments=self.resumer.arguments)
+
+    def _resume(self, leased: LeaseChannel, watch: Any) -> None:
+        self.lost_address = watch.address
+        self.resumer.lose(leased, watch.silent_s)
 
     def create_task_handler(self, *values: Any, **options: Any) -> Callable[[Any], object]:
         handle, channel = super().create_task_handler(*values, **options), self._resumable
@@ -213,6 +217,9 @@ class _ResumingConnection:
     """The `ResumingConnection` of py-amqp."""
 
     def __init__(self, consumer: Any) -> None:
+        # A blocked worker notices a close late. By then a stopping member admits it again, and would wait for its jobs.
+        if (send := current_send.get()) is not None:
+            send.last_address = consumer.lost_address
         self._client = consumer.app.connection_for_read(heartbeat=consumer.app.conf.broker_heartbeat)
         with _translating_errors():
             self._client.ensure_connection(max_retries=0, reraise_as_library_errors=False)
