@@ -47,11 +47,14 @@ def note(event, name="", **fields):
 
 def stay_long(name):
     """Become a long job if the test wants one in this worker, as `long_jobs.py` describes. A second copy stays too."""
+    has_other_slots = os.environ.get("POOL") != "solo"  # Otherwise that copy would keep its worker from recovering.
     for place in Path("long").iterdir():
         own = place / name.replace("/", "+")
         if not own.exists():
             with contextlib.suppress(FileNotFoundError):
                 (place / PROCESS).rename(own)
+        elif not has_other_slots:
+            return
         if own.exists():
             while own.exists():
                 time.sleep(0.2)
