@@ -64,6 +64,7 @@ nav:
           - unique-jobs.md
           - periodic-jobs.md
           - results.md
+          - cancelling.md
           - celery-batches.md
           - testing.md
       - Deploy:
