@@ -18,7 +18,7 @@ from tests.support.processes import cpu_s
 from tests.support.redis_server import RedisServer
 from tests.support.waiting import wait_for
 
-MAIN, TABLE, COST = "Celery", "Further Celery loads", "Cost per task"
+MAIN, TABLE, AWAITED, COST = "Celery", "Further Celery loads", "Awaited results", "Cost per task"
 PRODUCERS, WORKERS, CHILDREN = 3, 2, 2
 MEASURE_S, WARM_UP_S, SERIES = 10.0, 0.5, 5  # Shorter runs differ by more than the brokers do.
 GROUP, CLIENT_BACKLOG = 1_500, 50_000  # tasks
@@ -95,8 +95,9 @@ class Load:
 
     @property
     def rows(self) -> dict[str, Row]:
+        table = TABLE if self.is_plain or self.has_events or self.settings else MAIN
         return {
-            "per_s": Row(self.title, "/s", TABLE if self.is_plain or self.has_events or self.settings else MAIN),
+            "per_s": Row(self.title, "/s", AWAITED if self.has_own_results else table),
             "members_us": Row(f"{self.title}: CPU of all members", "µs", COST),
             "commits": Row(f"{self.title}: commits", "", COST),
         }
@@ -228,12 +229,7 @@ LOADS = (
     Load("celery-events", "a steady flow with task events and a monitor", has_events=True),
     Load("celery-redis-results", "… awaiting each result from Redis", RESULTS, has_redis_backend=True),
     Load("celery-results", "… awaiting each `rpc://` result", {"result_backend": "rpc://", **RESULTS}),
-    Load(
-        "celery-own-results",
-        "… awaiting each result from the broker (RabbitMQ: `rpc://`)",
-        RESULTS,
-        has_own_results=True,
-    ),
+    Load("celery-own-results", "a steady flow, awaiting each result from the broker", RESULTS, has_own_results=True),
     Load("celery", "a steady flow without `setup`, with late acks", is_plain=True),
     Load("celery-prefetch-1", "… and with prefetch multiplier 1", PREFETCH_1, is_plain=True),
 )

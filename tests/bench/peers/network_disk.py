@@ -61,7 +61,7 @@ def install_nats_server(say: installing.Say) -> Path:
 
 def move_row(row: Row) -> Row | None:
     """Return a row's place in the table of this disk, or None if it says nothing about waiting."""
-    if row.table in (celery_tasks.MAIN, celery_tasks.TABLE):
+    if row.table in (celery_tasks.MAIN, celery_tasks.TABLE, celery_tasks.AWAITED):
         return replace(row, table=CELERY_TABLE)
     is_measured = row.table in (FLEET, LIGHT) and UNARY not in row.title  # The peers also report that row.
     return replace(row, table=TABLE) if is_measured else None

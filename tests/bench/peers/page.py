@@ -28,7 +28,7 @@ PAGES = {  # of the tables that are not on the main page
 }
 ONLY_PRINTED = {PYTHON}
 # These tables need no column for gRPC.
-_OVER_AMQP = (SUMMARY, celery_tasks.MAIN, dramatiq_jobs.TABLE, network_disk.CELERY_TABLE)
+_OVER_AMQP = (SUMMARY, celery_tasks.MAIN, celery_tasks.AWAITED, dramatiq_jobs.TABLE, network_disk.CELERY_TABLE)
 _LEFT_OUT = ("release", "unsafe")
 
 
