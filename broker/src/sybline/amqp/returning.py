@@ -13,7 +13,8 @@ from sybline.amqp.draining import WorkerDrain
 from sybline.amqp.staying import ReasonToStay
 from sybline.amqp_codec.extensions import NOTICES_PROPERTY, RESUME_CAPABILITY
 
-_MOVE_S: Final = 2.0  # A worker has this long to resume on another member, before the port opens for it.
+# A worker has this long to resume on another member, before the port opens for it. A blocked one needs 3 s to notice.
+_MOVE_S: Final = 5.0
 _RETURN_S: Final = 4.0  # It then has this long to return. The sum must stay well within FORCED_CLOSE_GRACE_S.
 
 
