@@ -156,9 +156,9 @@ class Rules:
     def exits(self, copy: Copy) -> Iterator[Exit]:
         """Yield each way in which this copy may have left its queue."""
         step, queue = self._step, copy.queue
-        if (queue, copy.id) in step.acked:
+        if (queue, copy.id) in step.acked and self._may_be_answered(copy):
             yield Exit(queue, ACKED)
-        if (queue, copy.id) in step.cancelled_jobs:
+        if (queue, copy.id) in step.cancelled_jobs and copy.state != NEW:
             yield Exit(queue, REMOVED, "cancelled")
         purge, redrive = step.purge, step.redrive
         if purge and _selects(purge, copy) and (copy.state != "leased" or purge.includes_leased):
@@ -174,6 +174,11 @@ class Rules:
             yield Exit(queue, MERGED)
         for reason in copy.causes or self.causes(copy):
             yield from self.dead_letter(copy, reason)
+
+    def _may_be_answered(self, copy: Copy) -> bool:
+        """Return whether a consumer can have had this copy. One that has just arrived may share the id of another."""
+        deliveries = len(self._step.delivered.get((copy.queue, copy.id), ()))
+        return copy.state != NEW or max(copy.hops, 1) <= deliveries
 
     def _may_merge(self, copy: Copy) -> bool:
         """Return whether a copy has been redriven, or moved to its own DLQ, and meets itself (dead-letters.md)."""
@@ -205,7 +210,7 @@ class Rules:
         """Yield the reasons for which this copy may have become a dead letter (dead-letters.md)."""
         step, options, place = self._step, self.options(copy.queue), (copy.queue, copy.id)
         deliveries = len(step.delivered.get(place, ()))
-        if (deliveries and copy.hops <= deliveries) or copy.state != NEW:
+        if self._may_be_answered(copy):
             if place in step.rejected:
                 yield "discarded"
             consumer, lease_end_ms = copy.lease

@@ -57,9 +57,11 @@ class Script:
             )
         )
 
+    def lease_all(self, queue: str) -> tuple[commands.PositionRange, ...]:
+        return ranges_of(positions_of(self.do(commands.LeaseMessages(CALLER, queue, 100, 10**6, LEASE_MS))))
+
     def reject_all(self, queue: str) -> None:
-        leased = self.do(commands.LeaseMessages(CALLER, queue, 100, 10**6, LEASE_MS))
-        self.do(commands.Reject(CALLER, queue, ranges_of(positions_of(leased))))
+        self.do(commands.Reject(CALLER, queue, self.lease_all(queue)))
 
     def tick(self, after_ms: int) -> None:
         self.now_ms += after_ms
@@ -225,3 +227,18 @@ def test_dead_letter_reaches_each_of_its_targets_when_that_has_room() -> None:
         script.do(commands.Purge(CALLER, queue))
         script.tick(1_000)
     assert [len(list(script.machine.peek(each, 0))) for each in ("jobs", "free", "first", "last")] == [0, 2, 1, 1]
+
+
+def test_ack_of_one_copy_does_not_settle_another_that_is_parked_for_the_same_queue() -> None:
+    script = Script(versions.KNOWN)
+    script.create("jobs", dead_letter_routing_key="failed")
+    for queue, size in (("free", 9), ("first", 2), ("last", 1)):
+        script.create(queue, size)
+        script.do(commands.Bind(CALLER, queue, "failed"))
+        script.publish(queue)  # The second ack in "first" lets its counter fit a dead letter that was acked at once.
+    script.do(commands.Bind(CALLER, "first", "jobs"))
+    script.publish("jobs")
+    reject = commands.Reject(CALLER, "jobs", script.lease_all("jobs"))
+    script.do(commands.ConsumerBatch((reject, commands.Ack(CALLER, "first", script.lease_all("first")))))
+    script.tick(1_000)
+    assert [len(list(script.machine.peek(each, 0))) for each in ("jobs", "free", "first", "last")] == [1, 2, 1, 1]
