@@ -27,6 +27,7 @@ from tests.simulation.conservation.steps import (
 )
 
 _EXPLANATIONS_MAX = 200  # Of one message in one step.
+_DELETED = "(deleted)"  # It names no queue, and keeps `Copy.owed` from looking like that of a copy that was not split.
 
 Found = tuple[str, Listed]  # With its queue.
 Explanation = tuple[Copy | Exit, ...]  # The copies that are left, and the exits of the others.
@@ -68,6 +69,7 @@ class Checker:
         try:
             rules.ended = {queue: self._why_deleted(step, queue) for queue in before.queues if queue not in step.queues}
             self._check_messages(step, rules)
+            self._forget_targets(frozenset(rules.ended))
             self._world = after
             self._note_use(step)
             self._limits = {queue: self._limits.get(queue) or Limits() for queue in step.queues}
@@ -100,6 +102,18 @@ class Checker:
             return "idle"
         raise Finding(LOST, f"the queue {queue} is gone with {len(listing.messages)} messages: {options}")
 
+    def _forget_targets(self, deleted: frozenset[str]) -> None:
+        """A dead letter is owed to a queue, and not to a later one with the same name (dead-letters.md)."""
+
+        def forget(owed: frozenset[str]) -> frozenset[str]:
+            return frozenset(_DELETED if each in deleted else each for each in owed)
+
+        for copies in self._held.values() if deleted else ():
+            for each in list(copies.values()):
+                copies[each.id] = each._replace(
+                    owed=forget(each.owed), also_owed=frozenset(map(forget, each.also_owed))
+                )
+
     def _note_use(self, step: Step) -> None:
         self._had_consumer = (self._had_consumer | step.subscribed) & step.queues.keys()
         self._used_ms = {
@@ -116,6 +130,7 @@ class Checker:
         changed += [queue for queue in parking if changed and queue not in changed]
         copies = self._confirmed(step, rules)
         suspects = set(copies).union(*(self._differences(queue, step.queues.get(queue)) for queue in changed))
+        suspects.update(self._parked_for_counting_queues(step, changed))
         found: dict[int, list[Found]] = defaultdict(list)
         for queue in changed:
             for copy in self._held.get(queue, {}).values():
@@ -126,9 +141,17 @@ class Checker:
                     found[each.message].append((queue, each))
         explained = [_explanations(rules, each, copies[each], found[each]) for each in sorted(suspects)]
         told = self._check_counters(step, changed, explained)
-        # A target may have dropped a dead letter at once, or may still be owed it. Only the counters show which.
-        best = [min(each, key=lambda one: len(_tally(one) - told)) for each in explained]
-        self._record(step, changed, [each for explanation in best for each in explanation])
+        self._record(step, changed, [each for explanations in explained for each in _choose(explanations, told)])
+
+    def _parked_for_counting_queues(self, step: Step, changed: Sequence[str]) -> Iterator[int]:
+        """Yield the parked messages that may have reached a target and left it again, which no listing shows."""
+        old, new = self._world.queues, step.queues
+        counting = {each for each in changed if each in old and each in new and old[each].counted != new[each].counted}
+        for queue in changed if counting else ():
+            for copy in (each for one in self._held.get(queue, {}).values() if one.causes for each in one.variants()):
+                targets, _ = dead_letter_targets(copy, old[queue].options, self._world.topology)
+                if len(targets) > 1 and not counting.isdisjoint(targets):
+                    yield copy.message.id
 
     def _confirmed(self, step: Step, rules: Rules) -> dict[int, list[Copy]]:
         """Return the copies that the publishes of a step must make."""
@@ -204,11 +227,15 @@ class Checker:
 
     def _check_parked(self, rules: Rules, *, has_lanes: bool) -> None:
         """A dead letter waits only for a route, for room, or behind one for the same queue (dead-letters.md)."""
+        topology = self._world.topology
         for queue, copies in self._held.items():
             options = rules.options(queue)
             parked = [each for each in copies.values() if each.state == "parked" and options.has_target]
-            targets = {each: dead_letter_targets(each, options, self._world.topology)[0] for each in parked}
-            blocked = [each for each in parked if not self._could_leave(rules, each)]
+            targets = {
+                each: {name for one in each.variants() for name in dead_letter_targets(one, options, topology)[0]}
+                for each in parked
+            }
+            blocked = [each for each in parked if not all(self._could_leave(rules, one) for one in each.variants())]
             awaited = {name for each in blocked for name in targets[each]}
             for copy in parked if has_lanes or not blocked else ():
                 if copy not in blocked and awaited.isdisjoint(targets[copy]):
@@ -230,6 +257,21 @@ class Checker:
 def _tally(explanation: Explanation) -> "Counter[tuple[str, ...]]":
     exits = [each for each in explanation if isinstance(each, Exit) and each.counter not in (MERGED, SPLIT)]
     return Counter([each[:3] for each in exits] + [each[:1] for each in exits])
+
+
+def _choose(explanations: list[Explanation], told: "Counter[tuple[str, ...]]") -> Iterator[Copy | Exit]:
+    """Yield the explanation that fits the counters best. Its copies remember what those that fit as well still owe."""
+    misfits = [len(_tally(each) - told) for each in explanations]
+    least = min(misfits)
+    fitting = [each for each, misfit in zip(explanations, misfits, strict=True) if misfit == least]
+    owed = defaultdict(set)
+    for copy in (each for one in fitting for each in one if isinstance(each, Copy)):
+        owed[copy.queue, copy.id].add(copy.owed)
+    for each in fitting[0]:
+        if isinstance(each, Copy):
+            yield each._replace(also_owed=frozenset(owed[each.queue, each.id] - {each.owed}))
+        else:
+            yield each
 
 
 def _after(step: Step, copy: Copy, listed: Listed) -> Copy:
@@ -276,7 +318,11 @@ def _explain(rules: Rules, copies: Sequence[Copy], found: Sequence[Found]) -> It
         if not found:
             yield ()
         return
-    copy, *others = copies
+    for copy in copies[0].variants():
+        yield from _explain_first(rules, copy, copies[1:], found)
+
+
+def _explain_first(rules: Rules, copy: Copy, others: Sequence[Copy], found: Sequence[Found]) -> Iterator[Explanation]:
     tried = set()
     for at, (queue, listed) in enumerate(found):
         if queue == copy.queue and listed[2:] not in tried and (stayed := _stay(rules, copy, listed)) is not None:

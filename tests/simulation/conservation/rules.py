@@ -52,6 +52,16 @@ class Copy(NamedTuple):
     hops: int = 0  # Its moves in the present step.
     has_cc: bool = True  # False once a queue has replaced its routing keys (routing.md).
     owed: frozenset[str] = frozenset()  # The targets that it is parked for, once others have it (dead-letters.md).
+    # A target may drop a dead letter at once, which only its counters show. These values of `owed` fit them as well.
+    also_owed: frozenset[frozenset[str]] = frozenset()
+
+    def variants(self) -> list["Copy"]:
+        """Return this copy once for each set of targets that it may be parked for."""
+        if not self.also_owed:
+            return [self]
+        return [
+            self._replace(owed=each, also_owed=frozenset()) for each in (self.owed, *sorted(self.also_owed, key=sorted))
+        ]
 
     def __str__(self) -> str:
         return f"{self.state} in {self.queue} (key {self.key!r}, expires {self.expires_ms}, deaths {self.deaths})"
@@ -156,7 +166,7 @@ class Rules:
     def exits(self, copy: Copy) -> Iterator[Exit]:
         """Yield each way in which this copy may have left its queue."""
         step, queue = self._step, copy.queue
-        if (queue, copy.id) in step.acked and self._may_be_answered(copy):
+        if self._may_be_acked(copy):
             yield Exit(queue, ACKED)
         if (queue, copy.id) in step.cancelled_jobs and copy.state != NEW:
             yield Exit(queue, REMOVED, "cancelled")
@@ -174,6 +184,15 @@ class Rules:
             yield Exit(queue, MERGED)
         for reason in copy.causes or self.causes(copy):
             yield from self.dead_letter(copy, reason)
+
+    def _may_be_acked(self, copy: Copy) -> bool:
+        """An ack also deletes the dead letter that its expired lease has made (delivery.md)."""
+        if (copy.queue, copy.id) in self._step.acked and self._may_be_answered(copy):
+            return True
+        if not copy.deaths or copy.state in (NEW, "leased"):
+            return False
+        source, reason, _ = copy.deaths[0]
+        return reason != "discarded" and (source, copy.id) in self._step.acked
 
     def _may_be_answered(self, copy: Copy) -> bool:
         """Return whether a consumer can have had this copy. One that has just arrived may share the id of another."""
@@ -246,7 +265,8 @@ class Rules:
 
     def splits(self, copy: Copy) -> Iterator[tuple[Copy, Exit]]:
         """Yield each way in which a parked copy may have reached some targets, and stayed for the full ones."""
-        is_behind = any(each.owed for each in self._held.get(copy.queue, {}).values() if each.id != copy.id)
+        others = (each for each in self._held.get(copy.queue, {}).values() if each.id != copy.id)
+        is_behind = any(each.owed or each.also_owed for each in others)
         for way in (each for reason in copy.causes for each in self.dead_letter(copy, reason)):
             full = [
                 each.queue
@@ -256,7 +276,9 @@ class Rules:
             for size in range(1, min(len(full), len(way.arrivals) - 1) + 1):
                 for owed in map(frozenset, combinations(full, size)):
                     taken = tuple(each for each in way.arrivals if each.queue not in owed)
-                    yield copy._replace(owed=owed, causes=(way.reason,)), way._replace(counter=SPLIT, arrivals=taken)
+                    if all(each.queue != copy.queue for each in taken):  # Its own queue gets its copy last.
+                        split = way._replace(counter=SPLIT, arrivals=taken)
+                        yield copy._replace(owed=owed, causes=(way.reason,)), split
 
     def _may_miss(self, queue: str) -> bool:
         """Return whether a queue may miss a dead letter that another one takes."""
@@ -310,7 +332,7 @@ class Rules:
     def _exits_by_key(self, copy: Copy) -> Iterator[Exit]:
         """A waiting message is cancelled, or replaced by a later one that its queue has stored."""
         key = copy.message.unique_key
-        if not (key and copy.has_key) or copy.state in ("leased", "parked"):
+        if not key or copy.state in ("leased", "parked"):
             return
         if (copy.queue, key) in self._step.cancelled:
             yield Exit(copy.queue, REMOVED, "cancelled")

@@ -242,3 +242,59 @@ def test_ack_of_one_copy_does_not_settle_another_that_is_parked_for_the_same_que
     script.do(commands.ConsumerBatch((reject, commands.Ack(CALLER, "first", script.lease_all("first")))))
     script.tick(1_000)
     assert [len(list(script.machine.peek(each, 0))) for each in ("jobs", "free", "first", "last")] == [1, 2, 1, 1]
+
+
+def park_for_full_targets(script: Script, count: int, **overflows: str) -> None:
+    """Reject jobs whose route has a queue with room, and these queues, each full with a leased message."""
+    script.create("jobs", dead_letter_routing_key="failed")
+    script.create("free", key="failed")
+    for queue, overflow in overflows.items():
+        script.create(queue, 1, overflow=overflow)
+        script.do(commands.Bind(CALLER, queue, "failed"))
+        script.publish(queue)
+        script.lease_all(queue)
+    script.publish("jobs", count)
+    script.reject_all("jobs")
+
+
+def test_parked_dead_letters_may_pass_through_a_target_that_drops_them_at_once() -> None:
+    script = Script(versions.KNOWN)
+    park_for_full_targets(script, 3, latest="drop_oldest", last="reject")
+    script.tick(LEASE_MS + 1_000)
+    assert script.machine.queue("latest").counters.removed == {"overflow": 3}
+    script.do(commands.DeleteQueue(CALLER, "last"))
+    script.tick(1_000)
+    assert not list(script.machine.peek("jobs", 0))
+
+
+def test_dead_letter_is_not_owed_to_a_new_queue_with_the_name_of_its_deleted_target() -> None:
+    script = Script(versions.KNOWN)
+    park_for_full_targets(script, 1, first="reject", last="reject")
+    script.do(commands.DeleteQueue(CALLER, "first"))
+    script.create("first")
+    script.do(commands.Purge(CALLER, "last", include_leased=True))
+    script.tick(1_000)
+    assert [len(list(script.machine.peek(each, 0))) for each in ("jobs", "first", "last")] == [0, 0, 1]
+
+
+def test_late_ack_may_delete_the_dead_letter_of_its_lease() -> None:
+    script = Script(versions.KNOWN)
+    script.do(commands.DeclareQueue(CALLER, "jobs", "jobs", 100, 1, True))
+    script.publish("jobs")
+    leased = script.lease_all("jobs")
+    script.tick(LEASE_MS + 1_000)
+    assert list(script.machine.peek("jobs-dlq", 0))
+    script.do(commands.Ack(CALLER, "jobs", leased))
+    assert not list(script.machine.peek("jobs-dlq", 0))
+
+
+def test_replacement_may_delete_a_requeued_message_whose_delivery_has_freed_its_key() -> None:
+    script = Script(versions.KNOWN)
+    script.create("jobs")
+    marks = ({"x-deduplication-header": "u"}, {"x-deduplication-header": "u", "x-unique-replace": True})
+    first, second = (frame(CALLER, ("jobs", b""), headers=join_headers([(1, header_set(each))])) for each in marks)
+    script.do(first)
+    script.lease_all("jobs")
+    script.tick(LEASE_MS + 1_000)
+    script.do(second)
+    assert script.machine.queue("jobs").counters.removed == {"replaced": 1}
