@@ -207,6 +207,7 @@ def test_broad_excepts_appear_only_in_listed_modules() -> None:
         "broker/src/sybline/celery/beat/bursts.py",  # Each entry then gets its own try.
         "broker/src/sybline/celery/application/workers/result_guards.py",  # It logs the error of a backend.
         "broker/src/sybline/celery/application/workers/consuming.py",  # Likewise.
+        "broker/src/sybline/django/importing.py",  # It logs the error of a project's module.
         "broker/src/sybline/django/running.py",  # It records the error of a task, and raises it again.
         "broker/src/sybline/dramatiq/broker.py",  # It drops the connection of an interrupted send, and raises again.
         "broker/src/sybline/dramatiq/tunnels.py",  # Likewise.

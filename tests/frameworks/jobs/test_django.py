@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from sybline.jobs.unknown_jobs import WAIT_MS, WAITED_HEADER
 from tests.support.cluster import ROOT
 from tests.support.job_apps import PYTHON, JobApp, serving_jobs
 from tests.support.transcripts import is_as_shown, read_blocks
@@ -111,6 +112,37 @@ print(result.id)"""
         assert (job.name, job.group, job.state) == ("django_app.flaky", "acme", "retrying")
         await broker.run_now("default", job="django_app.flaky")
         assert await app.run(f"show_end(flaky.get_result({retrying!r}))") == "SUCCESSFUL 2 ConnectionError 2"
+
+
+@pytest.mark.parametrize("shared", ["", "1"])
+async def test_worker_imports_further_tasks_by_their_path_and_fails_one_that_it_cannot_find(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: str
+) -> None:
+    monkeypatch.setenv("SHARED", shared)
+    async with serving_jobs(tmp_path, "django_app") as (app, broker, _):
+        app.start_worker(*WORKER)
+        value = [{"__type__": "datetime", "__value__": {"__type__": 1, "__value__": 2}}]
+        program = f"""
+from django_late import echo
+from sybline.django.records import Records, TaskRecord
+
+show_end(echo.enqueue({value}))
+call = dict(backend="default", queue="default", priority=0, args=[], kwargs={{}}, ttl_ms=3_600_000)
+Records(add.get_backend().app).add(TaskRecord(id="7", path="this.s", **call), 0)
+with add.get_backend().app.producer_or_acquire() as producer:
+    headers = {{"task": "this.s", "id": "7", "{WAITED_HEADER}": {WAIT_MS}}}
+    producer.publish([[], {{}}, {{}}], routing_key="default", headers=headers)"""
+        assert await app.run(program) == f"SUCCESSFUL 2 ConnectionError {value}"
+
+        async def has_failed() -> bool:
+            return bool([job async for job in broker.jobs("default-dlq")])
+
+        await app.wait(has_failed, "the unknown task is a dead letter")
+        program = """
+from sybline.django.records import Records
+print((record := Records(add.get_backend().app).read("7")[1]).status, record.errors[-1][0])"""
+        assert await app.run(program) == "FAILED celery.exceptions.NotRegistered"
+        assert "Beautiful is better" not in app.log  # The module `this` prints that when it is imported.
 
 
 async def test_the_page_takes_a_new_project_to_a_running_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

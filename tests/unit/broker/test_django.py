@@ -3,10 +3,12 @@
 import json
 import subprocess
 import sys
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from sybline.django.declarations import is_in_source
 from sybline.django.options import list_problems
 from sybline.django.records import Records, TaskRecord
 from sybline.v1.results_pb2 import GetResultsResponse, Result
@@ -72,6 +74,20 @@ def test_a_periodic_task_needs_arguments_that_fit(monkeypatch: pytest.MonkeyPatc
     schedule = {"right": entry | {"args": ["north"]}, "wrong": entry}
     [problem] = list_problems("default", {"OPTIONS": {"url": URL, "schedule": schedule}})
     assert problem.endswith("the entry 'wrong' is wrong: missing a required argument: 'region'")
+
+
+def test_only_a_function_in_a_module_of_tasks_is_safe_to_import(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (package := tmp_path / "bakery/mail").mkdir(parents=True)
+    for name in ("__init__", "__main__", "jobs"):
+        (package / f"{name}.py").write_text("from django.tasks import task\n@task\nasync def send(): ...\n1 / 0")
+    (package / "script.py").write_text("def send(): ...")
+    monkeypatch.syspath_prepend(tmp_path)
+    paths = ["jobs.send", "send", "jobs.sen", "jobs.send.x", "script.send", "__main__.send", "absent.send", ".send"]
+    assert [each for each in paths if is_in_source(f"bakery.mail.{each}")] == ["jobs.send", "send"]
+    assert not any(map(is_in_source, ("", "send", "absent.send", "sys.exit", "bakery.send")))
+    assert "bakery" not in sys.modules
 
 
 @pytest.mark.parametrize("params", [{}, {"OPTIONS": None}, {"OPTIONS": {"url": URL}, "QUEUES": "mail"}])

@@ -17,10 +17,12 @@ from django.utils.module_loading import autodiscover_modules
 from kombu import Exchange, Queue
 
 from sybline.celery import setup
+from sybline.celery.mixins import extend
 from sybline.django.declarations import list_tasks
+from sybline.django.importing import ImportingRegistry, ImportingWorker
 from sybline.django.options import SETUP_OPTIONS, list_problems, read_app, read_schedule, read_urls
 from sybline.django.records import PRIORITY_OFFSET, SETTING
-from sybline.django.running import close_connections, register
+from sybline.django.running import close_connections, create_backend, register
 from sybline.jobs.queue_limits import read_queue_limits
 
 _apps: Final[dict[str, tuple[Mapping[str, Any], Any]]] = {}  # By alias. Django gives each thread its own backend.
@@ -42,7 +44,9 @@ def _build(alias: str, params: Mapping[str, Any]) -> Any:
     options, names = params["OPTIONS"], list(params.get("QUEUES", ())) or [DEFAULT_TASK_QUEUE_NAME]
     app = read_app(options["app"]) if "app" in options else _create(options, names[0])
     limits = {**app.sybline_options.queue_limits, **read_queue_limits(options.get("queues", {}))}
-    app.sybline_options = replace(app.sybline_options, queue_limits=limits)
+    backends = {**app.sybline_options.queue_backends, **dict.fromkeys(names, create_backend(app))}
+    app.sybline_options = replace(app.sybline_options, queue_limits=limits, queue_backends=backends)
+    app.steps["worker"].add(ImportingWorker)
     app.conf[SETTING] = [*app.conf.get(SETTING, ()), alias]
     for name in names:
         app.amqp.queues.select_add(add_queue(app, name))  # A worker consumes these, unless it is given others.
@@ -93,6 +97,7 @@ def _load_tasks(sender: Any, **_: Any) -> None:
             django.setup()
         import_tasks(backend := task_backends[alias])
         signals.worker_before_create_process.connect(close_connections)
+        extend(app.tasks, ImportingRegistry).app = app
         for task in list_tasks():  # `using` can send the task of any backend to this one.
             register(app, task)
             if task.backend == alias and not backend.queues and sender is app:  # `--queues` is applied after this.

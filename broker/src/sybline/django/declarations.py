@@ -1,9 +1,12 @@
 """The further arguments of `@task`, and how a process finds the tasks that a project has declared."""
 
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
+from importlib.machinery import PathFinder
+from importlib.util import find_spec
 from types import MethodType
 from typing import Any, Final
 
@@ -64,6 +67,26 @@ def list_tasks() -> Iterator[Any]:
     for module in list(sys.modules.values()):
         # `isinstance` would wake lazy objects.
         yield from (each for each in list(getattr(module, "__dict__", {}).values()) if issubclass(type(each), Task))
+
+
+def is_in_source(path: str) -> bool:
+    """Return whether a module's source names `django.tasks` and defines the function with this dotted path.
+
+    This imports nothing. A message may name any module, and some run a program when they are imported.
+    """
+    *packages, function = parts = path.split(".")
+    if not (packages and all(map(str.isidentifier, parts))) or "__main__" in packages:
+        return False
+    try:
+        spec: Any = find_spec(packages[0])
+        for name in packages[1:]:
+            spec = PathFinder.find_spec(name, list(spec.submodule_search_locations or ()))
+        source = spec.loader.get_source(spec.name) or ""
+    except AttributeError, ImportError, SyntaxError, ValueError:  # There is no such module, or it has no source.
+        return False
+    return bool(
+        re.search(r"django(\.| import )tasks", source) and re.search(rf"(?m)^(async )?def {function}\b", source)
+    )
 
 
 def find_task(path: str) -> Any:

@@ -4,6 +4,7 @@ import logging
 import os
 import signal
 import threading
+from collections import UserDict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -19,10 +20,11 @@ from django.tasks import TaskContext, task_backends
 from django.tasks.exceptions import InvalidTask
 from django.tasks.signals import task_finished, task_started
 from django.utils.json import normalize_json
+from kombu.utils.json import register_type
 
 from sybline.celery.application.backends import guard_backend
 from sybline.celery.application.workers.result_guards import outlast
-from sybline.django.declarations import function_of, read_options
+from sybline.django.declarations import function_of, is_in_source, read_options
 from sybline.django.records import PRIORITY_OFFSET, RENEW_S, SETTING, Records, TaskRecord, ttl_of
 from sybline.jobs.origins import origin_of
 
@@ -36,10 +38,29 @@ def register(app: Any, task: Any) -> Any:
     if (name := task.module_path) not in app.tasks:
         attributes = {"name": name, "run": staticmethod(function_of(task)), **read_options(task)}
         own = type(task.name, (_Runner,), attributes)()
-        guard_backend(backend := RecordBackend(app))
-        own.backend = backend
+        own.backend = create_backend(app)
         app.register_task(own)
     return app.tasks[name]
+
+
+def create_backend(app: Any) -> "RecordBackend":
+    """Return a result backend for these tasks, with the mixins of `setup`."""
+    guard_backend(backend := RecordBackend(app))
+    return backend
+
+
+class _PlainDict(UserDict[str, Any]):
+    """An argument that kombu's JSON would take for one of its own types, such as a datetime."""
+
+
+register_type(_PlainDict, "sybline.dict", lambda each: list(each.items()), dict)
+
+
+def _escape(value: Any) -> Any:
+    if isinstance(value, dict):
+        escaped = {key: _escape(each) for key, each in value.items()}
+        return _PlainDict(escaped) if value.keys() == {"__type__", "__value__"} else escaped
+    return list(map(_escape, value)) if isinstance(value, list | tuple) else value
 
 
 class _Runner(Task):  # type: ignore[misc]  # celery is not checked
@@ -47,6 +68,12 @@ class _Runner(Task):  # type: ignore[misc]  # celery is not checked
 
     typing = False
     ignore_result = store_errors_even_if_ignored = True
+
+    def apply_async(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
+        """Retries and periodic tasks are sent through this too."""
+        return super().apply_async(
+            *(_escape([args, kwargs]) if self.serializer == "json" else (args, kwargs)), **options
+        )
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> None:
         request, records = self.request, Records(self.app)
@@ -152,7 +179,8 @@ class RecordBackend(BaseBackend):  # type: ignore[misc]  # celery is not checked
     def save(self, record: TaskRecord, request: Any, delay_ms: int = 0) -> None:
         """Store a state, and send the signal if it is the task's end."""
         state = _STATES.get(record.status, record.status)
-        if self.store_result(record.id, record, state, request=request, delay_ms=delay_ms) and record.finished_at:
+        is_stored = self.store_result(record.id, record, state, request=request, delay_ms=delay_ms)
+        if is_stored and record.finished_at and (record.path in self.app.tasks or is_in_source(record.path)):
             with suppress(InvalidTask):  # No receiver could be given a task that this process does not know.
                 result = record.to_result()
                 task_finished.send_robust(type(result.task.get_backend()), task_result=result)

@@ -13,6 +13,7 @@ class SetupOptions:
 
     history_ms: int | None = None
     queue_limits: Mapping[str, JobLimits] = field(default_factory=dict)
+    queue_backends: Mapping[str, object] = field(default_factory=dict)  # For their tasks that a worker does not know.
     queue_order: tuple[str, ...] = ()
     spread_unknown: bool = False
     silence_s: float | None = None

@@ -67,7 +67,7 @@ def fail_request(request: Any, error: BaseException, exc_info: Any) -> None:
 def fail_message(app: Any, message: Any, error: Exception) -> None:
     """Store the failure of a task that cannot run, and pass it on to its chain, its chord and its error callbacks."""
     if (context := _read_context(message)) is not None:
-        backend = outlast(lambda: app.tasks.get(context.task, app).backend, context.id)
+        backend = outlast(partial(_backend_of, app, context), context.id)
         with waiting():
             _store_failure(backend, context, error, None, not context.ignore_result)
 
@@ -93,7 +93,7 @@ def end_orphan(app: Any, message: Any, keep_claim: Callable[[], bool] = lambda: 
     log.error("The task %s has failed: %s", (message.headers or {}).get("id"), cause or orphans.ERROR_TEXT)
     if (context := _read_context(message)) is None:
         return True
-    backend, has_result = app.tasks.get(context.task, app).backend, not context.ignore_result
+    backend, has_result = _backend_of(app, context), not context.ignore_result
     if cause.startswith(REVOKED_TEXT):
         reason = cause.removeprefix(REVOKED_TEXT)
         return _try_storing(context, partial(backend.mark_as_revoked, context.id, reason, context, has_result))
@@ -106,7 +106,7 @@ def end_orphan(app: Any, message: Any, keep_claim: Callable[[], bool] = lambda: 
 def _end_cancelled(app: Any, context: Any, cause: str, keep_claim: Callable[[], bool], events: Any) -> None:
     """Report a task as revoked. If a worker had it, that one sends the signal and the event, or lets it run on."""
     task, reason = app.tasks.get(context.task), f"cancelled by {read_canceller(cause)}"
-    backend = (task or app).backend
+    backend = _backend_of(app, context)
     # The task has run on, or a later one has its id.
     has_ended = read_result(backend, context.id)["status"] in (states.SUCCESS, states.FAILURE)
     if not keep_claim():
@@ -126,7 +126,7 @@ def pass_on_success(app: Any, message: Any) -> bool | None:
     if (context := _read_context(message)) is None:
         return False
     try:
-        backend = app.tasks.get(context.task, app).backend
+        backend = _backend_of(app, context)
         if (stored := read_result(backend, context.id))["status"] != states.SUCCESS:
             return False
         if context.chord:
@@ -135,6 +135,12 @@ def pass_on_success(app: Any, message: Any) -> bool | None:
         log.exception("The result of the lost task %s could not be read or counted", context.id)
         return None
     return True
+
+
+def _backend_of(app: Any, context: Any) -> Any:
+    if (task := app.tasks.get(context.task)) is not None:
+        return task.backend
+    return app.sybline_options.queue_backends.get(context.delivery_info.get("routing_key")) or app.backend
 
 
 def _read_context(message: Any) -> Any:
