@@ -737,7 +737,9 @@ class CommandLog:
         caller, user, role = self._caller(), rng.choice(("cid", "dan", "eve")), rng.choice(ROLES)
         permissions = (Permission("GetMessages", ("*",), ("a", "b-*")), Permission("CreateQueue", ("*",), ()))
         if self._machine.version >= versions.CHANGES_OF_ROLES and rng.random() < 0.1:
-            return ChangeRoles(caller, user, (role,), (rng.choice(ROLES),))
+            if (other := rng.choice(ROLES)) == role:
+                return CreateUser(caller, user, PASSWORD, roles=(role,))
+            return ChangeRoles(caller, user, (role,), (other,))
         return rng.choice(
             (
                 CreateUser(caller, user, PASSWORD),

@@ -59,7 +59,7 @@ class AccountMethods:
         self._changes = AccountOperations(gate)
 
     # --- users ---
-    async def create_user(self, call: Call, request: mq_pb2.UserCreds) -> bytes:
+    async def create_user(self, call: Call, request: mq_pb2.UserCreds, roles: tuple[str, ...] = ()) -> bytes:
         """Create a user. A retry by the same caller with the same password succeeds (G-4)."""
         check_new_user(request)
         await self._gate.authorize(call, Action.CREATE_USER)
@@ -67,7 +67,7 @@ class AccountMethods:
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             password, epoch = await self._hash_new_user_password(call, request)
             try:
-                await self._changes.create_user(call, request.username, password, same_as_epoch=epoch)
+                await self._changes.create_user(call, request.username, password, same_as_epoch=epoch, roles=roles)
             except CallError as error:
                 if error.reason != Reason.USER_EXISTS.name or self._is_user_unchanged(request.username, epoch):
                     raise
@@ -88,7 +88,7 @@ class AccountMethods:
             raise user_exists_error()
         return credential.password, credential.epoch
 
-    async def create_user_from_hash(self, call: Call, username: str, text: str) -> bytes:
+    async def create_user_from_hash(self, call: Call, username: str, text: str, roles: tuple[str, ...] = ()) -> bytes:
         """Create a user from a hash that another cluster exported. Retries are handled as in `create_user`."""
         check_user_name(username)
         try:
@@ -101,7 +101,7 @@ class AccountMethods:
         await self._gate.catch_up(call)
         existing = self._credentials.credential_of(username)
         epoch = existing.epoch if existing is not None and existing.password == password else 0
-        await self._changes.create_user(call, username, password, same_as_epoch=epoch)
+        await self._changes.create_user(call, username, password, same_as_epoch=epoch, roles=roles)
         return OK_STATUS
 
     def pepper_ids(self) -> list[str]:

@@ -42,7 +42,9 @@ class AccountOperations:
         return reply
 
     # --- users ---
-    async def create_user(self, call: Call, name: str, password: PasswordHash, *, same_as_epoch: int = 0) -> None:
+    async def create_user(
+        self, call: Call, name: str, password: PasswordHash, *, same_as_epoch: int = 0, roles: tuple[str, ...] = ()
+    ) -> None:
         """Create a user.
 
         To make a retry succeed, pass `same_as_epoch`: the existing user's password version, at which the caller
@@ -50,7 +52,7 @@ class AccountOperations:
         """
         check_user_name(name)
         await self._gate.authorize(call, Action.CREATE_USER)
-        await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch))
+        await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch, roles))
 
     async def delete_user(self, call: Call, name: str) -> None:
         """Delete a user with its sessions and permissions (U-3)."""

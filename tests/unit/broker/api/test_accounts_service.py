@@ -239,12 +239,12 @@ async def test_audit_log_records_actor_action_and_source_address_but_no_password
     noted = [line for line in lines if line["event"] == "administered"]
     assert [(line["action"], line["username"]) for line in noted] == [
         ("CreateUser", "bob"),
-        ("AssignRole", "bob"),
         ("EndSessions", "ann"),
         ("AssignRole", "bob"),
     ]
     assert {(line["by"], line["source"].startswith("ipv4:127.0.0.1")) for line in noted} == {(ADMIN, True)}
-    assert [line.get("refused") for line in noted] == [None, None, None, "role_not_found"]
+    assert [line.get("refused") for line in noted] == [None, None, "role_not_found"]
+    assert noted[0]["roles"] == ("PRODUCER",)
     assert "secret" not in str(lines)
 
 

@@ -26,6 +26,7 @@ from sybline.service.gate import Gate, require_token
 from sybline.service.validation import check_role_document, check_role_name, check_user_name, invalid
 from sybline.service.vhosts import VhostOperations
 from sybline.service.wall_time import measure_ages
+from sybline.state_machine import versions
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
@@ -189,9 +190,10 @@ class AccountAdministration:
         return shown
 
     async def create_user(self, call: Call, request: pb.CreateUserRequest) -> bytes:
-        """Create a user and assign its roles. A retry assigns any roles that are still missing.
+        """Create a user with its roles.
 
-        The roles are validated first. Otherwise a mistyped role would leave a user without any.
+        Until an upgrade has ended, that takes several commands. So the roles are validated first, and a retry assigns
+        any that are still missing.
         """
         if request.roles:
             await self._gate.authorize(call, Action.CREATE_USER)
@@ -203,22 +205,27 @@ class AccountAdministration:
                     raise rejection_error(Rejected(Reason.ROLE_NOT_FOUND, role))
             if ROOT in request.roles and self._machine().decide(call.caller, ACT_AS_ROOT):
                 raise rejection_error(forbidden(Action.ASSIGN_ROLE, ROOT))
+        roles = tuple(dict.fromkeys(request.roles)) if self._machine().version >= versions.CHANGES_OF_ROLES else ()
+        await self._create_user(call, request, roles)
+        user = self._machine().vhost(call.caller.vhost).user(request.username)
+        for role in (each for each in request.roles if user is None or each not in user.roles):
+            await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=role))
+        return b""
+
+    async def _create_user(self, call: Call, request: pb.CreateUserRequest, roles: tuple[str, ...]) -> None:
         if request.without_password:
             if request.password or request.password_hash:
                 raise invalid(
                     "without_password", "without_password cannot be combined with a password or a password hash"
                 )
-            await self._accounts.create_user_from_hash(call, request.username, write_password_hash(NO_PASSWORD))
+            await self._accounts.create_user_from_hash(call, request.username, write_password_hash(NO_PASSWORD), roles)
         elif not request.password_hash:
             user = mq_pb2.UserCreds(username=request.username, password=request.password)
-            await self._accounts.create_user(call, user)
+            await self._accounts.create_user(call, user, roles)
         elif request.password:
             raise invalid("password_hash", "set either password or password_hash, not both")
         else:
-            await self._accounts.create_user_from_hash(call, request.username, request.password_hash)
-        for role in request.roles:
-            await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=role))
-        return b""
+            await self._accounts.create_user_from_hash(call, request.username, request.password_hash, roles)
 
     async def delete_user(self, call: Call, request: pb.DeleteUserRequest) -> bytes:
         """Delete a user."""

@@ -76,9 +76,13 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         return Rejected(Reason.USER_EXISTS, command.username)
     if len(state.accounts) >= limits.USERS_MAX:
         return Rejected(Reason.LIMIT, "users", (limits.USERS_MAX,))
+    if isinstance(first_roles := _find_first_roles(state, command), Rejected):
+        return first_roles
 
     def change() -> AnyReply:
-        state.accounts.add_user(command.username, command.password, meta.index, state.version)
+        user = state.accounts.add_user(command.username, command.password, meta.index, state.version)
+        for role in first_roles:
+            state.accounts.assign_role(user, role, command.caller.vhost)
         # An earlier user of this name may still have external sessions.
         if state.version >= versions.EXTERNAL_SESSIONS:
             state.outside.revoke_user_sessions(command.username, state.now_ms)
@@ -86,6 +90,20 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         return Done()
 
     return change
+
+
+def _find_first_roles(state: State, command: CreateUser) -> list[Role] | Rejected:
+    found = []
+    for name in dict.fromkeys(command.roles):
+        assignment = AssignRole(command.caller, command.username, name)
+        if (rejected := _authorise_assignment(state, assignment, Action.ASSIGN_ROLE)) is not None:
+            return rejected
+        if (role := state.accounts.role(name)) is None:
+            return Rejected(Reason.ROLE_NOT_FOUND, name)
+        found.append(role)
+    if len(found) > limits.ROLES_PER_USER_MAX:
+        return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
+    return found
 
 
 def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decision:

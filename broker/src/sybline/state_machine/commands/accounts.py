@@ -21,8 +21,9 @@ class CreateUser(Command, frozen=True, tag=33):
     password: PasswordHash
     # The epoch at which the API found this to be the user's password (G-4), or 0 if it did not check.
     same_as_epoch: int = 0
+    roles: tuple[str, ...] = ()  # It gets these in the caller's virtual host, or is not created.
     since = 1
-    fields_since: ClassVar = {"same_as_epoch": 1}
+    fields_since: ClassVar = {"same_as_epoch": 1, "roles": versions.CHANGES_OF_ROLES}
 
 
 class DeleteUser(Command, frozen=True, tag=34):

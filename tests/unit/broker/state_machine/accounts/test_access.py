@@ -114,6 +114,15 @@ def test_own_password_needs_no_role_but_a_role_can_deny_it(replicas: Replicas) -
     assert replicas.apply(ChangePassword(bob, PASSWORD, 1)) == denied(Action.CHANGE_PASSWORD, "")
 
 
+def test_user_is_created_with_all_its_roles_or_not_at_all(replicas: Replicas) -> None:
+    ann = replicas.user("ann", "ADMIN")
+    for wrong in ("mistyped", "ROOT"):
+        assert isinstance(replicas.apply(CreateUser(ann, "new", PASSWORD, roles=("CONSUMER", wrong))), Rejected)
+    assert replicas.machine.vhost(0).user("new") is None
+    assert replicas.apply(CreateUser(ann, "new", PASSWORD, roles=("CONSUMER", "PRODUCER", "CONSUMER"))) == Done()
+    assert replicas.machine.vhost(0).user("new").roles == ("CONSUMER", "PRODUCER")
+
+
 def test_roles_change_together_or_not_at_all_even_if_the_caller_loses_its_permissions(replicas: Replicas) -> None:
     ann = replicas.user("ann", "ADMIN", "PRODUCER")
     for wrong in ("mistyped", "ROOT"):
