@@ -289,6 +289,13 @@ async def test_missing_or_escaped_name_that_a_table_prints_selects_its_job(api, 
         assert (await typed(f"jobs retry --yes --{by}", value))[1].startswith("1 job retried")
 
 
+async def test_placeholder_selects_the_messages_without_a_reason_or_a_header(broker, typed):
+    for headers in ({"region": "eu", "plan": "(none)"}, {}, {}):
+        await broker.publish("shop", b"[]", headers)
+    for flag, value, found in (("--reason", "", 3), ("--header", "region=", 2), ("--header", "plan=", 1)):
+        assert (await typed(f"queues count shop {flag}", f"{value}(none)"))[1].startswith(f"{found} message")
+
+
 async def test_short_job_name_works_unless_it_fits_two_jobs(broker, typed):
     await fail(broker, "shop", "a")
     assert (await typed("jobs list --job invoice"))[1].count("shop.invoice") >= 2

@@ -20,6 +20,7 @@ from sybline.util.text import escape_controls, format_count, is_short_for
 from sybline.v1 import queues_pb2 as pb
 
 _PROGRESS_AFTER_S: Final = 1.0
+_NAME_FLAGS: Final = {"job": "job", "group": "tenant"}
 _ERASE_LINE: Final = "\r\x1b[K"
 
 
@@ -74,13 +75,16 @@ class Jobs(JobOperations):
         return isinstance(error, CallFailed) and error.code in codes
 
     async def resolve_names(self, queues: Sequence[str]) -> None:
-        """Find the stored names for a `--job` or a `--tenant` that is short, or as a table shows it.
+        """Find the stored names for a `--job`, a `--tenant` or a `--header` that is short, or as a table shows it.
 
         The member compares whole names, so that no change covers two jobs or tenants.
         """
         self.arguments.stored_names = known = getattr(self.arguments, "stored_names", {})
-        for field, flag in (("job", "--job"), ("group", "--tenant")):
-            given = getattr(self.arguments, field, None)
+        names = [(each, f"--{flag}", getattr(self.arguments, each, None)) for each, flag in _NAME_FLAGS.items()]
+        names += [
+            (f"header:{name}", f"--header {name}", value) for name, value in getattr(self.arguments, "header", ())
+        ]
+        for field, flag, given in names:
             if not given or field in known or not (field == "job" or given == NO_VALUE or "\\" in given):
                 continue
             if len(found := await self._find_names(field, given, queues)) > 1:
@@ -135,11 +139,17 @@ class Jobs(JobOperations):
 
 
 def _restore_values(wanted: pb.MessageFilter, stored_names: dict[str, str]) -> None:
-    for field in ("job", "group", "error", "error_type", "cause"):
+    for field in ("job", "group", "error", "error_type", "cause", "reason", "job_state"):
         if getattr(wanted, field) and field in stored_names:
             setattr(wanted, field, stored_names[field])
         elif getattr(wanted, field) == NO_VALUE:
             wanted.ClearField(field)
+            wanted.lacking.append(field)
+    for name, given in list(wanted.headers.items()):
+        if (field := f"header:{name}") in stored_names:
+            wanted.headers[name] = stored_names[field]
+        elif given == NO_VALUE:
+            del wanted.headers[name]
             wanted.lacking.append(field)
 
 
