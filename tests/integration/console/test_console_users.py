@@ -176,6 +176,8 @@ async def test_sessions_marks_ones_own_and_fits_a_phone(page: Page, amqp: Amqp) 
     await expect(page.get_by_role("cell", name="AMQP")).to_be_visible()
     await expect(page.get_by_role("columnheader", name="Last write")).to_be_visible()
     assert await page.locator("td").evaluate_all("(all) => all.every((td) => td.scrollWidth <= td.clientWidth)")
+    lines = "(text) => { const all = new Range(); all.selectNodeContents(text); return all.getClientRects().length; }"
+    assert await page.get_by_text("AMQP, 127.0.0.1").evaluate(lines) <= 2  # It may wrap at its space.
     await page.get_by_role("row", name="your session").get_by_role("button", name="End").click()
     await expect(page.get_by_role("dialog")).to_contain_text("This is your own session")
 

@@ -114,7 +114,7 @@ export function bindingTable(filter, shownMax, none = "") {
     "section.card.table.dense",
     { hidden: true, "aria-label": "Bindings" },
     h("header.head", h("h2", "Bindings")),
-    table(COLUMNS, rows),
+    table(COLUMNS, rows, "table.stacked"),
     rest,
   );
   return {

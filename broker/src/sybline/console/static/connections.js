@@ -79,7 +79,7 @@ export function connectionsPage(main) {
   let connections = [];
   main.append(
     h("header.head", h("h1", "AMQP connections"), h("div.search", filter, h("kbd", "/"))),
-    h("section.card.table.consumers", table(COLUMNS, rows), rest),
+    h("section.card.table.consumers", table(COLUMNS, rows, "table.stacked"), rest),
   );
 
   function draw() {

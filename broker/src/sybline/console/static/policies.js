@@ -110,7 +110,7 @@ export function policiesPage(main) {
   main.append(
     h("header.head", h("h1", "Policies"), mayCreate && button("New policy", () => edit(), "primary")),
     mayCreate ? defaultVhostNote("New policies go to") : "",
-    h("section.card.table.dense", table(COLUMNS, rows), none),
+    h("section.card.table.dense", table(COLUMNS, rows, "table.stacked"), none),
   );
   return watch(
     listPolicies,

@@ -32,7 +32,7 @@ export function sessionsPage(main) {
   let sessions = [];
   main.append(
     h("header.head", h("h1", "Sessions"), h("label.check", holding, h("span", "Only with unacked messages"))),
-    h("section.card.table", table(COLUMNS, rows), rest),
+    h("section.card.table", table(COLUMNS, rows, "table.stacked"), rest),
   );
 
   function draw() {
