@@ -74,8 +74,8 @@ async def test_console_shows_member_failures_and_their_impact(page: Page, cluste
     await page.get_by_role("link", name="Members").click()
     await page.get_by_text("Safe to stop").first.hover()
     cluster[3].kill()
-    dead = page.locator("article[data-ready=false]")
-    await expect(dead).to_contain_text(re.compile("Unreachable.*Replication lagunknown"))
+    unready = page.locator("article[data-ready=false]")  # During an election, the others are among them.
+    await expect(unready.filter(has_text=re.compile("Unreachable.*Replication lagunknown"))).to_have_count(1)
     await expect(page.get_by_role("status")).to_contain_text("member-3 is unreachable.")
     await expect(page.get_by_text("Safe to stop", exact=True)).to_have_count(0)
     await page.get_by_role("link", name="Overview").click()

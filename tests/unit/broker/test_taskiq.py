@@ -82,7 +82,7 @@ async def test_job_has_its_name_progress_and_result(broker):
     async with working(broker):
         assert (await result_of(sent)).return_value == 5
     assert (await sent.get_progress()).meta == {"a": 2}
-    assert await list_jobs(broker) == []
+    await wait_for_jobs(broker)
     assert (await broker.client.queue_info("taskiq")).effective_options.rate_limit == 9999
 
 
@@ -279,16 +279,17 @@ async def test_cancelled_job_is_stopped_and_not_retried(broker):
         await wait_for(lambda: starts, what="it runs")
         assert (await broker.client.cancel_jobs(sent.task_id, terminate=True)).stopped == 1
         assert isinstance((await result_of(sent)).error, JobCancelledError)
-    assert (starts, await list_jobs(broker)) == ([1], [])
+    await wait_for_jobs(broker)
+    assert starts == [1]
     assert isinstance((await sent.get_result()).error, JobCancelledError)
 
 
 async def test_worker_with_a_plain_function_does_not_promise_to_stop_it(broker):
-    release = threading.Event()
-    job = broker.task("job")(lambda: release.wait(HANG_S))
+    started, release = threading.Event(), threading.Event()
+    job = broker.task("job")(lambda: started.set() or release.wait(HANG_S))
     async with working(broker):
         sent = await job.kiq()
-        await wait_for_jobs(broker, "running")
+        await wait_for(started.is_set, what="it runs")  # A job that is only leased can still be stopped.
         assert "async def" in (await broker.client.cancel_jobs(sent.task_id, terminate=True)).not_stopped[0]
         release.set()
 

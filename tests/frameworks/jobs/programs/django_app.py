@@ -82,7 +82,7 @@ def sync(account, text=""):
     return account
 
 
-@task(**further(time_limit=0.5))
+@task(**further(time_limit=3))  # The two calls that record its start may each count for up to a second.
 def hang():
     wait_for_file("never")
 
