@@ -140,7 +140,8 @@ def pass_on_success(app: Any, message: Any) -> bool | None:
 def _backend_of(app: Any, context: Any) -> Any:
     if (task := app.tasks.get(context.task)) is not None:
         return task.backend
-    return app.sybline_options.queue_backends.get(context.delivery_info.get("routing_key")) or app.backend
+    own = app.sybline_options.queue_backends if hasattr(app, "sybline_options") else {}
+    return (own and own.get(context.delivery_info.get("routing_key"))) or app.backend
 
 
 def _read_context(message: Any) -> Any:
