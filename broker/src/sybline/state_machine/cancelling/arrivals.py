@@ -10,7 +10,7 @@ from sybline.state_machine.cancelling import identity, rows
 from sybline.state_machine.cancelling.orphans import add_orphans
 from sybline.state_machine.cancelling.tables import Cancellation, Cancellations, CancelledArrival
 from sybline.state_machine.commands import Enqueue, EnqueueFrame, uniform_size_runs
-from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderRows
+from sybline.state_machine.metadata.headers import NO_HEADERS, HeaderColumns, HeaderRows
 from sybline.state_machine.permissions.sources import find_dramatiq_source
 from sybline.state_machine.queues import removal
 from sybline.state_machine.queues.losses import Loss
@@ -32,29 +32,37 @@ class Arrival(NamedTuple):
 
 def note_lineages(state: State, publish: Enqueue, first: int) -> None:
     """Let the guards outlast the origins that the messages from the position `first` on carry."""
-    if isinstance(publish, EnqueueFrame) and (table := state.cancellations.get(publish.caller.vhost)):
+    origins = []
+    for stored in publish.headers.sets if isinstance(publish, EnqueueFrame) else ():
+        if (origin := identity.read_origin(stored)) is not None:
+            origins.append(origin)
+    if origins and (table := state.cancellations.get(publish.caller.vhost)):
         day, last = state.now_ms // rows.ROW_KEPT_MS, first + sum([run.count for run in publish.runs]) - 1
-        for origin in map(identity.read_origin, publish.headers.sets):
-            if origin is not None:
-                table.lineages[day] = min(origin, table.lineages.get(day, (origin, 0))[0]), last
+        table.lineages[day] = min(*origins, table.lineages.get(day, origins)[0]), last
 
 
-def find_arrivals(state: State, publish: Enqueue, first: int) -> Iterator[Arrival]:
-    """Yield the messages of a valid publish that must pass `cancel_arrival` before a queue stores them."""
-    if not (table := state.cancellations.get(vhost := publish.caller.vhost)):
-        return
-    for position, (body, headers) in enumerate(_list_messages(publish), first):
+def find_arrivals(state: State, publish: Enqueue, first: int) -> list[Arrival]:
+    """Return the messages of a valid publish that must pass `cancel_arrival` before a queue stores them."""
+    found: list[Arrival] = []
+    columns = publish.headers if isinstance(publish, EnqueueFrame) else NO_HEADERS
+    table = state.cancellations.get(vhost := publish.caller.vhost)
+    if table is None or not (identity.may_have_ids(publish.bodies, columns.sets) and table):
+        return found
+    is_single = len(columns.sets) == len(publish.runs) == publish.runs[0].count == 1
+    messages = ((publish.bodies, columns.sets[0]),) if is_single else _list_messages(publish, columns)
+    for position, (body, headers) in enumerate(messages, first):
         job, has_origin = identity.read_identity(vhost, body, headers), identity.read_origin(headers) is not None
         if named := [
             each
             for each in job.digests
             if table.digests.find(each) is not None or (has_origin and any(table.find(each, is_superseded=True)))
         ]:
-            yield Arrival(position, body, headers, named, job.has_framework)
+            found.append(Arrival(position, body, headers, named, job.has_framework))
+    return found
 
 
-def _list_messages(publish: Enqueue) -> Iterator[tuple[memoryview, bytes]]:
-    headers, number, start = HeaderRows(publish.headers if isinstance(publish, EnqueueFrame) else NO_HEADERS), 0, 0
+def _list_messages(publish: Enqueue, columns: HeaderColumns) -> Iterator[tuple[memoryview, bytes]]:
+    headers, number, start = HeaderRows(columns), 0, 0
     for run in uniform_size_runs(publish):
         for count, stored in headers.header_runs(number, run.count):
             for _ in range(count):

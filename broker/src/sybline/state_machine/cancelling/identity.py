@@ -5,11 +5,12 @@ As in `jobs/retries.py`, a body is searched and not parsed.
 
 import json
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from sybline.amqp_codec.fields import to_json
-from sybline.amqp_codec.properties import split_properties
+from sybline.amqp_codec.properties import has_property, split_properties
 from sybline.jobs.cancelling import LINEAGE_HEADER, ORIGIN_DIGITS_MAX, format_stamp
 from sybline.jobs.frameworks import CELERY, TASKIQ
 from sybline.jobs.retries import has_retry_headers, is_retry_body
@@ -46,6 +47,21 @@ def hash_stamp(vhost: int, stamp: str) -> bytes:
     return hash_key(vhost, stamp.encode(errors="replace").decode(), b"stamp")
 
 
+def may_have_ids(bodies: memoryview, sets: Iterable[bytes]) -> bool:
+    """Return False if none of a publish's messages has an id. That is much quicker than `read_identity`."""
+    for stored in sets:
+        if b"task" in stored or b"message-id" in stored:
+            return True
+        if is_amqp_header_set(stored) and has_property(stored[1:3], "message-id"):
+            return True
+    return _may_have_id_in_body(bodies)
+
+
+def _may_have_id_in_body(body: memoryview) -> bool:
+    """The regular expression takes a hundred times as long to find nothing."""
+    return b'"actor_name":' in (data := bytes(body)) or b'{"lang": ' in data
+
+
 def read_identity(vhost: int, body: memoryview, stored: bytes) -> JobIdentity:
     """Return the identity of a message with a valid header set."""
     if (found := _CELERY_ID.search(stored)) is not None and stored.find(_TABLE, 0, at := found.end()) < 0:
@@ -61,7 +77,7 @@ def _find_id(body: memoryview, stored: bytes) -> tuple[bytes, bool]:
     for framework in (CELERY, TASKIQ) if stored else ():
         if find(framework.name):
             return as_text(find(framework.id)).encode(errors="replace"), True
-    if (found := _ID_IN_BODY.match(body)) is not None:
+    if _may_have_id_in_body(body) and (found := _ID_IN_BODY.match(body)) is not None:
         with suppress(ValueError):  # It only looks like a job.
             return json.loads(found[1] or found[2]).encode(errors="replace"), True
     properties = split_properties(stored[1:]) if is_amqp_header_set(stored) else {}

@@ -4,10 +4,12 @@ import json
 
 import pytest
 
+from sybline.amqp_codec.properties import join_properties
 from sybline.jobs.cancelling import LINEAGE_HEADER
+from sybline.service.header_sets import amqp_header_set
 from sybline.state_machine import commands as c
 from sybline.state_machine import table_shares
-from sybline.state_machine.cancelling.identity import read_identity
+from sybline.state_machine.cancelling.identity import may_have_ids, read_identity
 from sybline.state_machine.metadata.headers import join_headers, shared_headers
 from sybline.state_machine.queues.lost_messages import RESULTS_NUMBER
 from sybline.state_machine.replies import Reason
@@ -183,3 +185,10 @@ def test_id_is_read_from_each_framework_and_not_from_a_nested_value():
         (json.dumps({"body": "", "headers": {"lang": "py", "task": "t", "id": "é"}}).encode(), {"other": 1}),
     ):
         assert read_identity(0, memoryview(body), header_set(headers)).id == hash_key(0, "é")
+        assert may_have_ids(memoryview(body), [header_set(headers)])
+
+
+def test_only_a_publish_without_any_id_is_spared_the_search():
+    named = header_set({"message-id": "a"}), amqp_header_set(join_properties({"message-id": b"a"}))
+    sets = [header_set({"other": 1}), b"", *named]
+    assert [may_have_ids(memoryview(b"{}"), [b"", each]) for each in sets] == [False, False, True, True]

@@ -153,7 +153,7 @@ class FastPathAppender:
             room[0] < 0
             or room[1] < 0
             or room[2] < 0
-            or (state.cancellations and any(find_arrivals(state, command, position)))
+            or (state.cancellations and find_arrivals(state, command, position))
         ):
             return False
         is_free, rule = True, None
