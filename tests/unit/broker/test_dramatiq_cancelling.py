@@ -10,6 +10,8 @@ from typing import Any
 import dramatiq
 import pytest
 from dramatiq.brokers.rabbitmq import RabbitmqBroker
+from dramatiq.middleware import GroupCallbacks
+from dramatiq.rate_limits import backends as rate_limits
 from dramatiq.results import ResultFailure, Results
 from dramatiq.results.backends import StubBackend
 
@@ -149,12 +151,30 @@ async def test_message_in_the_delay_queue_is_dropped_or_passes_its_origin_on() -
             await wait_for(lambda: not held.unfinished_tasks, what="the drop")
             await asyncio.to_thread(plain.enqueue, jobs.actor.message("soon", waits=True), delay=1)
             await wait_for(lambda: jobs.started, what="the start")
-            [lease] = [each for each in broker._resumer.leases.list_open() if each.job.queue == "default"]
-            jobs.released.set()
+            await wait_for(lambda: len(broker._resumer.leases.list_open()) == 1, what="the ack of the delayed copy")
+            [lease] = broker._resumer.leases.list_open()
             message = lease.job.message
+            jobs.released.set()
         await asyncio.to_thread(plain.close)
         assert int(message.sybline_headers[LINEAGE_HEADER]) < int(lease.receipt.split("-")[1], 16)
         assert LINEAGE_HEADER not in message.options
+
+
+@pytest.mark.parametrize("has_other_backend", [False, True])
+async def test_wait_for_what_follows_a_cancelled_job_ends(has_other_backend: bool, monkeypatch) -> None:
+    monkeypatch.setattr(orphans, "POLL_S", 0.05)
+    other = Results(backend=StubBackend(), store_results=True), GroupCallbacks(rate_limits.StubBackend())
+    async with serving(*other) if has_other_backend else serving(results="1h") as (_, broker):
+        jobs = Jobs(broker)
+        elsewhere = jobs.actor.message("third").copy(actor_name="unknown")
+        pipeline = dramatiq.pipeline([*map(jobs.actor.message, ("first", "second")), elsewhere], broker=broker)
+        (group := dramatiq.group([pipeline], broker=broker)).add_completion_callback(done := jobs.actor.message("done"))
+        await asyncio.to_thread(group.run)
+        await jobs.cancel(pipeline.messages[0].message_id)
+        async with working(broker):
+            for each in (*pipeline.messages, done):
+                await expect_cancelled(broker, each)
+        assert jobs.started == []
 
 
 async def test_other_backend_gets_the_result_of_a_cancelled_job(monkeypatch) -> None:

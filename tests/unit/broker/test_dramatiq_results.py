@@ -59,11 +59,13 @@ async def test_result_that_is_too_large_fails_its_job_without_a_retry(factor: in
         large = dramatiq.actor(lambda: "x" * size, actor_name="large", broker=broker, on_failure="report")
         pipeline = dramatiq.pipeline([large.message(), dramatiq.actor(double, broker=broker).message()], broker=broker)
         await asyncio.to_thread(pipeline.run)
-        await work_until(broker, lambda: errors and queue(amqp, "default.XQ").ready)
+        await work_until(broker, lambda: errors and queue(amqp, "default.XQ").ready and not count(amqp))
         with pytest.raises(ResultFailure, match="body_bytes_max"):
             await result_of(broker, pipeline.messages[0])
         [dead] = await peek(amqp, "default.XQ")
-        assert ("body_bytes_max" in dead.error, count(amqp)) == (True, 0)
+        assert "body_bytes_max" in dead.error
+        with pytest.raises(ResultMissing):
+            await asyncio.to_thread(broker.get_results_backend().get_result, pipeline.messages[1])
 
 
 @pytest.mark.parametrize("size", [1, 3])

@@ -2,7 +2,7 @@
 
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -14,6 +14,7 @@ from sybline.amqp_codec.extensions import ORPHANS_QUEUE, orphan_arguments
 from sybline.client.amqp_workers.leases import WorkerLeases
 from sybline.client.amqp_workers.orphan_claims import Call, HeldOrphans
 from sybline.dramatiq.cancelling import JobCancelled
+from sybline.dramatiq.job_ends import ResultRejectedError
 from sybline.jobs import orphans
 from sybline.jobs.cancelling import describe_canceller, read_canceller
 
@@ -84,7 +85,36 @@ def _store_failure(
                 if not keep_claim():
                     return False
                 each.after_nack(broker, message)
+                for successor in () if by is None else _list_successors(message.options):
+                    _store_cancellation(broker, each, successor, message)
     except Exception:  # Each backend has errors of its own. The orphan is offered again.
         log.exception("The result of a job that was cancelled, or whose worker has died, could not be stored")
         return False
     return True
+
+
+def _list_successors(options: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yield the rest of a job's pipeline, and the callbacks of its group."""
+    while options:
+        yield from options.get("group_completion_callbacks", ())
+        if not (target := options.get("pipe_target")):
+            return
+        yield target
+        options = target["options"]
+
+
+def _store_cancellation(broker: Any, store: Any, fields: dict[str, Any], cancelled: Any) -> None:
+    """End the wait for a message that will never be sent. Only another worker may know its actor."""
+    message = MessageProxy(Message(**fields))
+    message.sybline_headers = cancelled.sybline_headers
+    options = getattr(broker.actors.get(message.actor_name), "options", {"store_results": True}) | message.options
+    if options.get("store_results", store.store_results):
+        try:
+            store.backend.get_result(message)  # An earlier run of the cancelled job may have sent it.
+        except ResultMissing, ResultFailure:
+            try:
+                store.backend.store_exception(
+                    message, cancelled._exception, options.get("result_ttl", store.result_ttl)
+                )
+            except ResultRejectedError as error:
+                log.warning("The job %s follows a cancelled one, but gets no result: %s", message.message_id, error)
