@@ -3,8 +3,9 @@
 import logging
 import sys
 from functools import partial
+from importlib import import_module
 from importlib.util import find_spec
-from typing import Any
+from typing import Any, Final
 
 from celery import Celery, bootsteps, signals
 
@@ -21,6 +22,13 @@ from sybline.celery.exception_chains import keep_chain
 from sybline.celery.mixins import with_mixin
 from sybline.celery.revocations.sending import extend_control
 
+_IMPORTED_BY_THREADS: Final = (
+    "sybline.celery.application.tunnels",
+    "sybline.client.amqp_workers.cancelling",
+    "_colorize",  # Python needs these three to format a traceback.
+    "_suggestions",
+    "unicodedata",
+)
 log = logging.getLogger(__name__)
 
 
@@ -70,7 +78,7 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
         for task in worker.app.tasks.values():
             options_of(task)
         _name_connections(worker.app.conf, worker.hostname)
-        _remember_missing_import()
+        _import_before_fork()
         report_etas(worker.app)
         worker.prefetch_multiplier = defaults.choose_multiplier(worker, options.get("prefetch_multiplier"))
 
@@ -90,12 +98,14 @@ class JobWorker(bootsteps.Step):  # type: ignore[misc]  # celery is not checked
             log.warning("A setting overrides sybline.celery.setup: %s", text)
 
 
-def _remember_missing_import() -> None:
-    """Keep kombu from searching for librabbitmq at each new connection.
+def _import_before_fork() -> None:
+    """Leave the worker's threads nothing to import, not even kombu's search for librabbitmq at each new connection.
 
-    A thread connects to store the end of a lost process, just while the pool forks its replacement. That would inherit
-    the lock of the import, and hang at its own first connection.
+    A thread stores the end of a lost process just while the pool forks its replacement. That would inherit the lock
+    of the import, and hang when it needs the module itself.
     """
+    for name in filter(find_spec, _IMPORTED_BY_THREADS):
+        import_module(name)
     if "librabbitmq" not in sys.modules and find_spec("librabbitmq") is None:
         sys.modules["librabbitmq"] = None  # type: ignore[assignment]  # Its import then fails without a lock.
 

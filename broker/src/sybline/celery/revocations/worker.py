@@ -20,6 +20,7 @@ from sybline.celery.mixins import Extension, extend
 from sybline.celery.revocations.records import CANCELLED_ARGUMENT, RevokedKeys, keys_of_command
 from sybline.celery.revocations.sending import cancel_keys
 from sybline.celery.revocations.stream import RevocationStream
+from sybline.client.amqp_workers.results import ResultStore
 
 REMEMBERED_S: Final = 10_800  # For so long, Celery's workers remember a revocation.
 _CANCEL_AFTER_S: Final = (0.0, 0.5)  # Each worker draws a time, so that most see the cancellation of the first.
@@ -95,8 +96,6 @@ class RevokedTasks(bootsteps.StartStopStep):  # type: ignore[misc]  # celery is 
                     self._heard.pop(key, None)
 
     def _list_uncancelled(self, keys: list[str]) -> list[str]:
-        from sybline.client.amqp_workers.results import ResultStore  # It imports protobuf, which is slow.
-
         ids = [each for each in map(json.loads, keys) if isinstance(each, str)]
         found = ResultStore(self._consumer.app.amqp.sybline_tunnel, 0).get(ids).values()
         return sorted(set(keys) - {dumps(each.key) for each in found if each.status == "cancelled"})
