@@ -44,4 +44,6 @@ def connected_app(url: str, **settings: Any) -> Iterator[Any]:
     finally:
         if hasattr(app.backend, "result_consumer"):
             app.backend.result_consumer.stop()
+        if (tunnel := vars(app.amqp).get("sybline_tunnel")) is not None:
+            tunnel.close()
         pools.reset()

@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -26,10 +28,11 @@ stamped.delay()
 job("held").delay()
 job("heard", countdown=3600).delay()
 """
+AWAIT_CONTROL = "while not app.control.ping(limit=1, timeout=5): pass"
 REVOKE = """
 app.control.revoke(["retrying", "waiting", "link", "unsent-body", "held", "sent-by-a-task"], destination=["a@b"])
 app.control.revoke_by_stamped_headers({"run": [0, 1]})
-[reply] = app.control.revoke("terminated", terminate=True, signal="SIGTERM", reply=True, limit=1, timeout=30)
+[reply] = app.control.revoke("terminated", terminate=True, signal="SIGTERM", reply=True, limit=1, timeout=100)
 print(*reply.values())
 plain.control.revoke("heard")
 """
@@ -40,23 +43,30 @@ again.delay(), work.apply_async(["again"], task_id="waiting")
 """
 
 
-@pytest.mark.parametrize(("pool", "has_redis"), [("prefork", False), ("gevent", True)])
-async def test_revoked_task_ends_once_in_each_state(tmp_path: Path, monkeypatch, request, pool, has_redis) -> None:
-    if has_redis:
-        request.addfinalizer((redis := RedisServer(tmp_path / "redis")).stop)
-        monkeypatch.setenv("RESULTS_URL", f"redis://127.0.0.1:{redis.start().port}")
+@pytest.fixture
+def backend(request, tmp_path: Path, monkeypatch) -> Iterator[None]:
+    with ExitStack() as stack:
+        if request.param == "redis":
+            stack.callback((redis := RedisServer(tmp_path / "redis")).stop)
+            monkeypatch.setenv("RESULTS_URL", f"redis://127.0.0.1:{redis.start().port}")
+        yield
+
+
+@pytest.mark.parametrize(("pool", "backend"), [("prefork", "cluster"), ("gevent", "redis")], indirect=["backend"])
+async def test_revoked_task_ends_once_in_each_state(tmp_path: Path, pool: str, backend: None) -> None:
     ended = "killed retrying terminated waiting link unsent-body stamped held heard"
     async with serving_jobs(tmp_path, "celery_revoking") as (app, broker, _):
         await app.run(SEND)
         app.start_worker(*WORKER, "-P", pool, "-c", "4", "--prefetch-multiplier", "2" if pool == "prefork" else "1")
         await app.wait(lambda: len(app.notes("ran")) == 4, "the tasks run")
-        assert await app.run(REVOKE) == "{'ok': 'terminate: terminated'}"
+        assert await app.run(AWAIT_CONTROL + REVOKE) == "{'ok': 'terminate: terminated'}"
         assert (await broker.cancel_jobs("killed", terminate=True)).stopped == 1
         await app.wait(lambda: ("killed", "9") in app.notes("revoked"), "the task is stopped")
         (tmp_path / "go-on").touch()
         await broker.run_now("jobs", job_id="part")
         await app.wait(lambda: len(app.notes("revoked")) >= 9 and app.notes("errback"), "all have ended")
-        assert (await app.run(f"print_states('{ended} body')")).split() == ["REVOKED"] * 9 + ["FAILURE"]
+        await_body = f"app.AsyncResult('body').get({HANG_S}, propagate=False)"  # Its error callback comes first.
+        assert (await app.run(f"{await_body}; print_states('{ended} body')")).split() == ["REVOKED"] * 9 + ["FAILURE"]
         await app.run(SEND_AGAIN)
         await app.wait_until_empty(broker)
         await app.stop_worker()
@@ -80,18 +90,20 @@ chord([job("g", "wait") | job("last-link"), job("sibling")], job("failed-body"))
 """
 
 
-async def test_nothing_follows_a_revoked_task_that_runs_on(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("pool", "backend"), [("threads", "cluster"), ("prefork", "redis")], indirect=["backend"])
+async def test_nothing_follows_a_revoked_task_that_runs_on(tmp_path: Path, pool: str, backend: None) -> None:
     async with serving_jobs(tmp_path, "celery_revoking") as (app, broker, _):
         await app.run(SEND_WITH_LINKS)
-        app.start_worker(*WORKER, "-P", "threads", "-c", "9")
+        app.start_worker(*WORKER, "-P", pool, "-c", "9")
         await app.wait(lambda: len(app.notes("ran")) == 9, "the tasks run")
-        await app.run("app.control.revoke([*'abcdefg', 'revoked-link'])")
+        # The worker reads its notices before the command.
+        await app.run(f"app.control.revoke([*'abcdefg', 'revoked-link'], reply=True, limit=1, timeout={HANG_S})")
         (tmp_path / "go-on").touch()
-        ends = "('failed-body', 'kept-link', 'new-4')"
+        ends = "(*'abcdefg', 'failed-body', 'kept-link', 'new-4')"
         await app.run(f"[app.AsyncResult(each).get({HANG_S}, propagate=False) for each in {ends}]")
         await app.wait_until_empty(broker)
         await app.stop_worker()  # The revoked tasks have left their queue, but may still have been running.
-        assert await app.run("print_states('a link failed-body')") == "REVOKED PENDING FAILURE"
+        assert await app.run("print_states('a e link failed-body')") == "REVOKED REVOKED PENDING FAILURE"
         assert (await broker.queue_info("jobs")).ready == 0
     ran = [*"abcdefg", "kept", "kept-link", "new-1", "new-2", "new-3", "new-4", "sibling"]
     assert sorted(name for (name,) in app.notes("ran")) == ran
@@ -114,6 +126,7 @@ async def test_revocation_holds_through_a_failover_and_during_an_alarm(tmp_path:
             kill = f"os.kill({cluster[leader].process.pid}, 9)"
             await app.run(f"app.control.revoke(['before', 'other']); {kill}; app.control.revoke('failover')")
             await app.wait(lambda: "Connection to broker lost" in app.log, "the worker has left its member")
+            await app.run(AWAIT_CONTROL)
             config.write_text("limits: {memory_high_mark_bytes: 64MiB}")
             await wait_until(has_alarm, what="an alarm")
             await app.run("app.control.revoke('alarm'); os._exit(0)")

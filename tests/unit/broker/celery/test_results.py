@@ -26,7 +26,7 @@ from tests.support.waiting import HANG_S
 pytestmark = pytest.mark.slow
 
 
-async def run(program: Callable[[Scene], None]) -> None:
+async def run(program: Callable[[Scene], None], *, unique: bool = False) -> None:
     def with_results(scene: Scene) -> None:
         scene.app.conf.result_backend = None
         setup(scene.app, results="1h")
@@ -35,7 +35,7 @@ async def run(program: Callable[[Scene], None]) -> None:
         finally:
             scene.app.amqp.sybline_tunnel.close()
 
-    await run_sender(with_results)
+    await run_sender(with_results, unique=unique)
 
 
 def take(scene: Scene) -> list[Any]:
@@ -168,6 +168,22 @@ async def test_body_is_sent_once_after_all_parts_although_they_repeat(kind: Any)
         assert scene.amqp.api.log.machine.count_results()[0] == 1
 
     await run(program)
+
+
+async def test_unique_body_is_sent_once_and_takes_its_key() -> None:
+    def program(scene: Scene) -> None:
+        chord([scene.task.s(1)], scene.task.s()).delay()
+        (part,) = take(scene)
+        send = scene.app.backend._send_body
+        crash = patch.object(scene.app.backend, "_send_body", side_effect=lambda *values: send(*values) or 1 / 0)
+        with crash, pytest.raises(ZeroDivisionError):
+            finish(scene, part)
+        finish(scene, part)
+        assert scene.task.delay([1]).is_duplicate
+        (body,) = take(scene)
+        assert scene.app.AsyncResult(body.id).state == "PENDING"
+
+    await run(program, unique=True)
 
 
 async def test_chord_waits_for_added_parts_and_can_be_sent_again() -> None:

@@ -13,7 +13,9 @@ from kombu.exceptions import EncodeError, OperationalError
 from sybline.celery import UnsupportedBrokerError
 from sybline.celery.revocations import records
 from sybline.celery.revocations.stream import RevocationStream
+from sybline.client.amqp_workers import cancelling
 from sybline.client.amqp_workers.tunnel import CallRejectedError
+from sybline.replication.pressure import Resource, ResourceAlarm
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import Publish
 from tests.support.amqp import serving_amqp
@@ -52,8 +54,26 @@ def test_rejected_revocation_raises_and_is_broadcast_only_for_old_members(reason
         app.amqp.sybline_tunnel = Mock(call=Mock(side_effect=CallRejectedError("no", reason)))
         with pytest.raises(kind, match="not stored: no"):
             app.control.revoke("id")
-    marks = [records.CANCELLED_ARGUMENT in each.args[3] for each in broadcast.call_args_list]
+    marks = [records.CANCELLED_ARGUMENT in each.args[4] for each in broadcast.call_args_list]
     assert marks == [False] * (kind is UnsupportedBrokerError)
+
+
+@pytest.mark.slow
+async def test_broker_terminates_a_task_only_if_an_alarm_holds_up_the_command_to_end_it(monkeypatch) -> None:
+    monkeypatch.setattr(cancelling, "cancel_jobs", cancel := Mock(wraps=cancelling.cancel_jobs))
+
+    def program() -> None:
+        with connected_app(url_of(amqp)) as app:
+            app.control.revoke("without-alarm", terminate=True)
+            amqp.api.log.short = ResourceAlarm(1, Resource.DISK)
+            app.control.revoke("runs-on")
+            app.control.revoke("interrupted", terminate=True, signal="SIGUSR1")
+            app.control.revoke("elsewhere", terminate=True, destination=["other@host"])
+            app.control.revoke("ended", terminate=True)
+
+    async with serving_amqp() as amqp:
+        await asyncio.to_thread(program)
+    assert [each.args[1] for each in cancel.call_args_list if each.kwargs["terminate"]] == [["ended"]]
 
 
 def test_stamp_from_the_command_line_covers_only_its_value() -> None:

@@ -8,6 +8,7 @@ from celery.worker import state
 
 from sybline.celery.application.chords import is_in_cluster
 from sybline.celery.application.senders.results import ResultSending
+from sybline.celery.application.workers.cancelled_runs import CancelGuard
 from sybline.celery.application.workers.result_guards import ResultGuard, is_received, outlast
 from sybline.celery.application.workers.result_keys import KeyFreeing
 from sybline.celery.application.workers.time_limits import start_clock
@@ -15,7 +16,7 @@ from sybline.celery.mixins import extend
 from sybline.client.amqp_workers.failover import raise_if_stopping
 
 
-class JobBackend(KeyFreeing, ResultGuard):
+class JobBackend(CancelGuard, KeyFreeing, ResultGuard):
     """What a worker needs of a result backend."""
 
 

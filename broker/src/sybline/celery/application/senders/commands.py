@@ -16,23 +16,33 @@ from sybline.client.amqp_workers.failover import RESPONSE_S
 
 _CONFIRM_S: Final = RESPONSE_S + 2  # It follows the limits for a silent member.
 _REPLY_AT: Final = 3  # Of the parameter `reply`, among those after the command.
-_sender: ContextVar[Any] = ContextVar("sender", default=None)  # The application whose command is being sent.
+# The application whose command is being sent, and the errors with which an alarm has held that up.
+_sender: ContextVar[tuple[Any, list[Exception]] | None] = ContextVar("sender", default=None)
 log = logging.getLogger(__name__)
 
 
-def broadcast_confirmed(control: Any, broadcast: Callable[..., Any], command: str, *values: Any, **options: Any) -> Any:
+def broadcast_confirmed(
+    control: Any,
+    broadcast: Callable[..., Any],
+    on_lost: Callable[[], object],
+    command: str,
+    *values: Any,
+    **options: Any,
+) -> Any:
     """Call Celery's `Control.broadcast`, so that it raises unless the broker has the command or an alarm.
 
     A caller that asks for replies sees a loss by their absence. It may be a probe, which an alarm must not delay.
+    `on_lost` is called if the command has met an alarm, or got no reply.
     """
     if options.get("reply") or any(values[_REPLY_AT : _REPLY_AT + 1]):
-        return broadcast(command, *values, **options)
-    extend(control.mailbox, _Mailbox)
-    token = _sender.set(control.app)
-    try:
-        return broadcast(command, *values, **options)
-    finally:
-        _sender.reset(token)
+        is_lost = not (replies := broadcast(command, *values, **options))
+    else:
+        extend(control.mailbox, _Mailbox)
+        with _sender.set((control.app, alarms := list[Exception]())):
+            replies, is_lost = broadcast(command, *values, **options), bool(alarms)
+    if is_lost:
+        on_lost()
+    return replies
 
 
 class _Mailbox(Extension):
@@ -42,15 +52,15 @@ class _Mailbox(Extension):
     @contextmanager
     def producer_or_acquire(self, *values: Any, **options: Any) -> Iterator[Any]:
         with self._inherited.producer_or_acquire(*values, **options) as producer:
-            is_confirmed = (app := _sender.get()) is not None and can_pipeline(producer.connection)
-            yield _CommandProducer(app, producer) if is_confirmed else producer
+            sender = _sender.get()
+            yield _CommandProducer(producer, *sender) if sender and can_pipeline(producer.connection) else producer
 
 
 class _CommandProducer:
     """Stands for a kombu producer while one command is published."""
 
-    def __init__(self, app: Any, producer: Any) -> None:
-        self._app, self._producer = app, producer
+    def __init__(self, producer: Any, app: Any, alarms: list[Exception]) -> None:
+        self._app, self._producer, self._alarms = app, producer, alarms
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._producer, name)
@@ -67,6 +77,7 @@ class _CommandProducer:
         except OperationalError as error:
             if not pipeline.is_blocked:
                 raise
+            self._alarms.append(error)
             # As in plain Celery, a command returns during an alarm.
             log.warning("The command %s is not confirmed, and may arrive after the alarm: %s", body["method"], error)
         finally:

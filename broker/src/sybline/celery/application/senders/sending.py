@@ -30,7 +30,8 @@ from sybline.celery.application.senders.outgoing import OutgoingTask
 from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, needs_own_channel
 from sybline.celery.application.senders.results import ResultSending, choose_pool
 from sybline.celery.application.senders.settings import read_setting
-from sybline.celery.application.senders.task_headers import TaskHeaders, resend_headers
+from sybline.celery.application.senders.task_headers import TaskHeaders, resend_headers, resend_number
+from sybline.celery.application.workers.cancelled_runs import is_marked
 from sybline.celery.application.workers.result_guards import outlast
 from sybline.celery.application.workers.time_limits import note_outcome, stopped_clock
 from sybline.celery.channels import uses_amqp
@@ -135,11 +136,11 @@ def _send(app: Any, task: OutgoingTask, send: Callable[..., Any], values: Any, o
 
 
 def _is_cancelled(app: Any) -> bool:
-    """Return whether the running task stays revoked. A child process gets no notice, so it asks once for all links."""
+    """Return whether the running task stays revoked. The cluster's results show that before a notice arrives."""
     backend, request = app.current_worker_task.backend, app.current_worker_task.request
     if "sybline_is_cancelled" not in vars(request):
         read = chords.is_in_cluster(backend) and partial(backend.is_cancelled, request.id)
-        request.sybline_is_cancelled = read and outlast(read, request.id)
+        request.sybline_is_cancelled = is_marked(request, request.id) or (read and outlast(read, request.id))
     return bool(request.sybline_is_cancelled)
 
 
@@ -226,7 +227,7 @@ def _adapt_message(task: OutgoingTask, message: Any, own: TaskHeaders, connectio
     if not settings.get("confirm_publish", True):
         return {"headers": headers}
     if UNIQUE_KEY_HEADER in headers or SCHEDULE_HEADER in headers:
-        headers[RETURN_DUPLICATE_HEADER] = True
+        headers[RETURN_DUPLICATE_HEADER], task.number = True, resend_number(task.name)
     else:  # Such a duplicate is not reported, because it would revoke the task that has its id.
         headers = headers | resend_headers(task.name)
     return {"headers": headers, "mandatory": task.call.get("mandatory") is not False}

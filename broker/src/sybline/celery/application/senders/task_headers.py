@@ -23,9 +23,11 @@ from sybline.amqp_codec.properties import (
     UNIQUE_RETRY_HEADER,
     UNIQUE_UNTIL_HEADER,
 )
+from sybline.amqp_codec.sequences import PRODUCER_BYTES, write_sequence
 from sybline.celery.application.senders.task_options import find_options
 from sybline.celery.messages import ETA_HEADER
 from sybline.jobs.cancelling import LINEAGE_HEADER
+from sybline.jobs.follow_ups import FOLLOW_UP_PREFIX
 from sybline.jobs.frameworks import ERROR_HEADER
 from sybline.jobs.options import KEY_HEADERS, OPTION_NAMES, is_next_run, to_delay_ms, without_key
 from sybline.jobs.schedule_headers import SCHEDULE_HEADER, SCHEDULE_HEADERS
@@ -42,6 +44,7 @@ DELIVERY_HEADERS: Final = (
 )
 _CHORD_POLL: Final = "celery.chord_unlock"
 _RESEND_KEY_PREFIX: Final = "resend/"  # Such a key is not the task's own, so its successors ignore it.
+_NUMBERED_MAX: Final = 10  # Each takes a row among the cluster's producers, which other senders need too.
 # The header and the arguments of the chord that is being sent.
 sent_chord: ContextVar[tuple[Any, Sequence[Any]] | None] = ContextVar("sent_chord", default=None)
 is_new_chord: ContextVar[bool] = ContextVar("is_new_chord", default=False)  # It is no link, callback or replacement.
@@ -64,8 +67,19 @@ def resend_headers(task: str) -> dict[str, Any]:
     if (block := _sent_once.get()) is None:
         return {}
     name, numbers, window_ms = block
-    key = _RESEND_KEY_PREFIX + sha256(f"{name} {next(numbers)} {task}".encode()).hexdigest()[:32]
+    key = _RESEND_KEY_PREFIX + _hash_send(name, next(numbers), task)[:32]
     return {UNIQUE_KEY_HEADER: key, UNIQUE_UNTIL_HEADER: "none", UNIQUE_FOR_HEADER: window_ms}
+
+
+def resend_number(task: str) -> str:
+    """Return the sequence header that replaces those headers if the task has a unique key of its own, or ""."""
+    if (block := _sent_once.get()) is None or (number := next(block[1])) >= _NUMBERED_MAX:
+        return ""
+    return write_sequence((FOLLOW_UP_PREFIX.hex() + _hash_send(block[0], number, task))[: 2 * PRODUCER_BYTES], 1)
+
+
+def _hash_send(block: str, number: int, task: str) -> str:
+    return sha256(f"{block} {number} {task}".encode()).hexdigest()
 
 
 class TaskHeaders:

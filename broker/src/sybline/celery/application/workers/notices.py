@@ -5,8 +5,10 @@ from typing import Any, Final
 from celery.concurrency.base import BasePool
 
 from sybline.amqp_codec.extensions import CANCELS_CAPABILITY, CANCELS_QUEUE
+from sybline.celery.application.workers.cancelled_runs import mark_cancelled
 from sybline.celery.application.workers.pooled import list_pooled
 from sybline.celery.channels import watch_returns
+from sybline.jobs.cancelling import LINEAGE_HEADER
 
 _SIGNAL: Final = "SIGKILL"  # A task that hangs in a library may never handle another one.
 
@@ -19,6 +21,8 @@ def watch_cancels(consumer: Any, channel: Any, *, is_resumable: bool = True) -> 
 
     def on_notice(_error: Any, _key: str, message: Any) -> None:
         for lease in (leases := consumer.resumer.leases).note_cancelled(message.body):
+            if lease.job is not None:
+                mark_cancelled(lease.job.id, lease.job.request_dict.get(LINEAGE_HEADER))
             if cannot_stop or not ((notice := leases.cancellation_of(lease)) and notice.terminate):
                 continue
             if consumer.hub is None:  # The stop may wait for the task's greenlet, which needs the lock of the acks.
