@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 import grpc
 import pytest
+from amqp import Message
 
 import sybline
-from sybline.celery.revocations import records
 from sybline.celery.revocations.stream import RevocationStream
 from sybline.replication.recovery.forced_configuration import make_sole_voter
 from sybline.replication.recovery.inspection import read_survivor
@@ -365,30 +365,30 @@ async def test_recovery_from_a_damaged_log_keeps_all_ids_and_the_positions_befor
 
 @pytest.mark.parametrize("event", ["restore", "rollback"])
 async def test_worker_reads_the_revocations_of_the_new_history(tmp_path: Path, event: str) -> None:
-    def revoke(label: str, count: int) -> None:
-        with connected_app(url) as app:
+    def store(label: str, count: int) -> None:
+        """Write records as senders of 0.11.0 do."""
+        with app.connection_for_write() as connection:
+            channel, replies = connection.channel(), app.control.mailbox.reply_exchange
+            channel.queue_declare(stream.name, durable=True, auto_delete=False, arguments={"x-queue-type": "stream"})
+            replies(channel).declare()
+            channel.queue_bind(stream.name, replies.name, "revoked")
             for each in labels(label, count):
-                app.control.revoke(each)
+                channel.basic_publish_confirm(Message(f'7\n"{each}"'.encode()), replies.name, "revoked")
 
-    def follow(*position: Any) -> tuple[Any, list[bytes]]:
-        app, found = stack.enter_context(connected_app(url)), list[bytes]()
-        stream = RevocationStream(app, stack.enter_context(app.connection_for_read()))
-        stream.catch_up(found.append, *position)
-        return stream, found
-
-    def keys(found: list[bytes]) -> list[str]:
-        return [key.strip('"') for each in found for key in records.decode_record(each)[0]]
+    def read_further() -> list[str]:
+        stream.revoked.clear()
+        with app.connection_for_read() as connection:
+            stream.catch_up(connection)
+        return [key.strip('"') for key in stream.revoked]
 
     async with facing(event, tmp_path) as disaster:
-        url = disaster.cluster.amqp_url(1)
-        with ExitStack() as stack:
-            revoke("saved", 1)
+        with connected_app(disaster.cluster.amqp_url(1)) as app:
+            stream = RevocationStream(app)
+            store("saved", 1)
             await disaster.save()
-            revoke("lost", 2)
-            stream, _ = follow(0)
-            position = stream.next_offset, stream.last_record
-            assert follow(*position)[1] == []
-            stack.close()
+            store("lost", 2)
+            assert read_further() == ["saved-0", *labels("lost", 2)]
+            assert read_further() == []
             await disaster.strike()
-            revoke("new", 3)
-            assert keys(follow(*position)[1]) == ["saved-0", *labels("new", 3)]
+            store("new", 3)
+            assert read_further() == ["saved-0", *labels("new", 3)]

@@ -309,7 +309,7 @@ async def test_page_of_a_job_follows_it_and_its_frames_and_worker_stay_text(page
             await expect(page.locator(".preview")).to_contain_text(f"on {HOSTILE} since")
             await page.get_by_role("link", name="mail").click()
             await expect(page.locator(".part dd").first).to_have_text(HOSTILE)
-            await expect(page.locator(".part code")).to_contain_text(f"SIGKILL 'a&b#{HOSTILE}'")
+            await expect(page.locator(".part code")).to_contain_text(f"--terminate --job-id 'a&b#{HOSTILE}'")
             await message.reject(error=f"KeyError\n  at {HOSTILE}:1 in f")
     await expect(page.locator(".part pre")).to_have_text(f"at {HOSTILE}:1 in f")
     await page.get_by_role("button", name="Retry").click()
