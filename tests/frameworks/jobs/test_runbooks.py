@@ -23,11 +23,10 @@ WORKER = "celery -A incident_app worker -n one@host -c 1 --without-mingle --with
 
 async def run_section(app, address, heading, block=0, job_id=""):
     environment = {"SYBLINE_URL": f"sybline://{ADMIN}:{quote(ADMIN_PASSWORD)}@{address}", "HOME": str(app.directory)}
-    section = (ROOT / "docs/on-call.md").read_text().partition(f"## {heading}\n")[2]
+    section = (ROOT / "docs/on-call.md").read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
     lines, output = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)[block], ""
     for program, *words in map(shlex.split, lines.replace("JOB_ID", job_id).splitlines()):
-        if program == "celery":
-            return await app.run(f"app.start({[*words[2:], '--timeout', '3']})")
+        assert program == "sybline"
         command = [SYBLINE, *words, *(["--yes"] if "cancel" in words else [])]
         options = {"env": environment, "text": True, "timeout": HANG_S}
         output += await asyncio.to_thread(subprocess.check_output, command, **options)
@@ -97,7 +96,7 @@ async def test_hung_actor_does_not_start_again_when_its_worker_is_killed(tmp_pat
         hung = await app.run("print(hang.send().message_id)")
         app.start_worker(*worker)
         await app.wait(lambda: app.notes("hang"), "the actor hangs")
-        await run_section(app, address, "A job hangs", 2, hung)
+        await run_section(app, address, "A job hangs", 1, hung)
         app.start_worker(*worker)
         await app.run("send_invoice.send()")
         await app.wait(lambda: has_recorded(address, 3), "the next actor has had its two attempts")
