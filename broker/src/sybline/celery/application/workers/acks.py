@@ -88,6 +88,7 @@ class Keepalive:
     def __init__(self, acks: AckQueue) -> None:
         self._acks, self.pulse = acks, Pulse()
         self._connections: list[Any] = []  # Those of py-amqp.
+        self.resumes_tasks = False  # Then another connection, such as that of events, has no task to lose.
         self._blocks = 0
         self._lock = threading.RLock()
         self._closed = threading.Event()
@@ -150,5 +151,5 @@ class Keepalive:
                 self._connections = [each for each in self._connections if each is not connection]
                 if is_resumable:
                     connection.lose()
-                else:
+                elif not self.resumes_tasks:
                     log.warning("A connection to the broker is lost, so running tasks may run again: %r", error)

@@ -77,7 +77,7 @@ class ResumingConsumer(StoppingConsumer):
     def start_resumable_channel(self) -> None:
         """Have the tasks come with receipts. Call this once they have their channel."""
         self.resumer.on_reconnect(is_resumable=self.can_resume)
-        self._resumable = None
+        self._resumable, self.keepalive.resumes_tasks = None, self.can_resume
         if self.uses_amqp:
             watch_cancels(self, self.task_consumer.channel, is_resumable=self.can_resume)
         if self.can_resume:
