@@ -70,3 +70,32 @@ def test_copy_waits_for_its_queue_until_that_is_deleted_whatever_becomes_of_the_
     log.do(c.DeleteQueue(log.root, "small"))
     log.tick()
     assert (log.ids("mail"), log.ids("q"), log.ids("q-dlq")) == (sent, [], [])
+
+
+@pytest.mark.parametrize("exchange", ["x", ""])
+def test_waiting_copy_keeps_its_own_routing_key_when_its_queue_stops_replacing_it(exchange):
+    log = ReplicatedScript(version=versions.KNOWN)
+    log.do(c.DeclareExchange(log.root, "x", "direct"))
+    log.do(c.DeclareExchange(log.root, "next", "direct"))
+    log.queue("q", "own", dead_letter_exchange="x", dead_letter_routing_key="fixed")
+    log.queue("full", size=1, dead_letter_exchange="next", drop_unroutable_dead_letters=True)
+    log.queue("free")
+    log.queue("last")
+    for name in ("full", "free"):
+        log.do(c.AddBinding(log.root, "x", "fixed", name))
+    log.do(c.AddBinding(log.root, "next", "own", "last"))
+    log.publish("full")
+    log.publish("own")
+    sent = log.ids("q")
+    log.reject_all("q")
+    log.configure("q", dead_letter_exchange=exchange)
+    take(log, "full", 1)
+    log.tick()
+    assert (log.ids("q"), log.ids("free"), log.ids("full")) == ([], sent, sent)
+    log.reject_all("full")
+    assert log.ids("full") == sent  # Only the log has its key.
+    number, ((key, position),) = log.machine.dead_letters_awaiting_routing_keys(1)
+    assert [position] == sent
+    log.do(c.RouteDeadLetters(number, ((key, "own", b""),)))
+    log.tick()
+    assert (log.ids("full"), log.ids("last")) == ([], sent)

@@ -122,3 +122,20 @@ def extra_run_is_a_regular_one(log):
 @before("OWN_PASSWORDS")
 def own_password_needs_a_role(log):
     assert log.apply(c.ChangePassword(log.user("ann"), PASSWORD, 1)).reason.name == "FORBIDDEN"
+
+
+@before("SPLIT_ROUTES_KEEP_KEYS")
+def waiting_copy_gets_the_empty_routing_key_when_its_queue_stops_replacing_it(log):
+    log.do(c.DeclareExchange(log.root, "x", "direct"))
+    log.queue("full", "failed", size=1, dead_letter_exchange="x")
+    log.queue("free", "failed")
+    log.queue("last")
+    log.do(c.AddBinding(log.root, "x", "", "last"))
+    log.queue("q", dead_letter_routing_key="failed")
+    log.publish("q", 2)
+    log.reject_all("q")
+    log.configure("q", dead_letter_exchange="x")
+    log.settle(log.root, "full", log.fetch(log.root, "full"))
+    log.tick()
+    log.reject_all("full")
+    assert len(log.ids("last")) == 1

@@ -69,12 +69,19 @@ def _dead_letter_info(state: State, queue: Queue, span: MessageRange, key: int, 
     deaths = () if earlier is None else add_death(earlier, queue.name, reason, span.last_failed_ms)
     route, has_copies = (None, False) if earlier is None else (earlier.route, earlier.has_copies)
     if queue.options.routes_dead_letters:
-        route = queue.options.dead_letter_exchange, dead_letter_routes.dead_letter_routing_key(state, queue, key) or ""
-        has_copies = dead_letter_routes.is_routed_by_cc(queue, key)
+        routing_key = dead_letter_routes.dead_letter_routing_key(state, queue, key)
+        # A split route moves without waiting for a key that only the log has. It then keeps the route that it came by.
+        if routing_key is not None or not _keeps_unread_keys(state):
+            route = queue.options.dead_letter_exchange, routing_key or ""
+            has_copies = dead_letter_routes.is_routed_by_cc(queue, key)
     failures = span.failures, span.first_failed_ms, span.last_failed_ms
     copied_to = () if earlier is None else earlier.cc_routed_queues_including(queue.name)
     holder = late_holder(state, span)
     return DeadLetterInfo(queue.name, reason, *failures, deaths, route, has_copies, copied_to, holder)
+
+
+def _keeps_unread_keys(state: State) -> bool:
+    return state.version >= versions.SPLIT_ROUTES_KEEP_KEYS
 
 
 def late_holder(state: State, span: MessageRange) -> bytes:
@@ -126,7 +133,11 @@ def _route_dead_letter(
         return False
     steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
     position = queue.moves.body_position(key)
-    marks = queue.attributes_of(key)._replace(routing_key=None if dead_letter_info.has_copies else routing_key)
+    # Its queue has changed its options since the route was split. The targets read its own key from the log (D-12).
+    is_unread = dead_letter_info.route is None and _keeps_unread_keys(state)
+    marks = queue.attributes_of(key)._replace(
+        routing_key=None if is_unread or dead_letter_info.has_copies else routing_key
+    )
     measured, arrivals = marks, side_tables.copy_rows(queue, key, key + 1, "dead_letter")
     if plan.rule is not None:
         arrivals.append(partial(uniqueness.admit_carried, plan.rule))
@@ -148,6 +159,8 @@ def _route_dead_letter(
             info = None if reason == DUE else dead_letter_info
             if info is None:
                 _count_as_publish(state, target, position, kept)
+            if is_unread and target.options.keeps_routing_keys:
+                target.keys_kept_from = max(target.keys_kept_from, position + 1)
             append_moved_message(state, target, position, size_bytes, kept, info, arrivals)
     plan.count_misses()
     return True
