@@ -2,6 +2,7 @@
 
 import json
 import signal
+import sys
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ from tests.support.postgres_server import PostgresServer
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 WORKER = "-m celery -A outbox_app worker -Q celery,mail --pool=solo --without-mingle --without-gossip"
 ORDERS, ROOM = 8, 5
-PACKAGES = ["django_celery_outbox", "jaiminho"]
+# jaiminho stores functions with dill, which reads an attribute of code objects that Python 3.15 has removed.
+PACKAGES = ["django_celery_outbox", *(["jaiminho"] if sys.version_info < (3, 15) else [])]
 
 
 async def run_until_killed(side: Side, call: str) -> None:

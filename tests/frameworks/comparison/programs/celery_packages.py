@@ -60,6 +60,9 @@ def start_ddtrace():
 
 
 def start_opentelemetry():
+    # The provider's hook for forks uses a pool of threads. It hangs unless that module's own hook has run first.
+    import concurrent.futures.thread  # noqa: F401
+
     from opentelemetry.instrumentation.celery import CeleryInstrumentor
     from opentelemetry.sdk.resources import Resource
     from opentelemetry.sdk.trace import TracerProvider, export
