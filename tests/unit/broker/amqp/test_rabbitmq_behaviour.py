@@ -127,6 +127,15 @@ async def test_x_delay_is_negated_on_delivery_so_republishing_does_not_delay_aga
     assert (await channel.call("basic.get", queue="q")).properties["headers"] == headers
 
 
+async def test_x_delay_of_a_celery_task_is_a_float_which_every_py_amqp_can_send_again(member: Amqp) -> None:
+    channel = await with_queue(member)
+    channel.publish("q", b"1", headers={"x-delay": 4_000, "task": "mail", "retries": 0})
+    await settle(channel)
+    await pass_time(member, 5)
+    delay = (await channel.call("basic.get", queue="q")).properties["headers"]["x-delay"]
+    assert (delay, type(delay)) == (-4_000, float)
+
+
 async def test_a_delay_that_is_not_a_number_is_an_ordinary_header(member: Amqp) -> None:
     channel = await with_queue(member)
     channel.publish("q", b"1", headers={"x-delay": "PT5S"}, expiration="+60000")

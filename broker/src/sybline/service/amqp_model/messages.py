@@ -25,6 +25,7 @@ from sybline.amqp_codec.properties import (
 )
 from sybline.auth.claims import token_account_name
 from sybline.conventions.exchange_kinds import BY_QUEUE_NAME
+from sybline.jobs.frameworks import CELERY
 from sybline.jobs.schedule_headers import (
     SCHEDULE_HEADERS,
 )
@@ -158,9 +159,11 @@ def delivered_properties(stored: bytes) -> bytes:
     if _DELAY_NAME not in stored or not is_amqp_header_set(stored):
         return properties
     values = split_properties(properties)
-    if not (delay := delay_ms(decode_table(values.get("headers", b"")))):
+    if not (delay := delay_ms(headers := decode_table(values.get("headers", b"")))):
         return properties
-    entries = split_table(values["headers"]) | {DELAY_HEADER: encode_table({DELAY_HEADER: -delay})}
+    # The py-amqp of Celery 5.6 reads 64 bits as unsigned, and then cannot send the retry that copies the header.
+    negated = -float(delay) if CELERY.name in headers and CELERY.retries in headers else -delay
+    entries = split_table(values["headers"]) | {DELAY_HEADER: encode_table({DELAY_HEADER: negated})}
     return join_properties(values | {"headers": b"".join(entries.values())})
 
 
