@@ -19,7 +19,7 @@ Queues:
   ListGroups: "`queues show orders`"
   PurgeMatching: "`queues purge orders --group acme --yes`"
   RunMatching: "`queues run-now orders --group acme --yes`"
-  CancelMatching: "`jobs cancel orders --tenant acme --yes`"
+  CancelMatching: "see [cancelling](../cancelling.md)"
   CancelJobs: "see [cancelling](../cancelling.md)"
   CancelByKey: "see [changing a job](../unique-jobs.md#changing-a-waiting-job)"
   RescheduleMessages: "see [rescheduling](../delayed-messages.md#changing-a-waiting-job)"
