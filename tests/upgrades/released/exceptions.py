@@ -104,6 +104,9 @@ TESTS: dict[str, str] = {
     "unit/broker/client/test_consumer_timeout.py::test_earlier_state_version": BELOW_FLOOR,
     "unit/broker/client/test_error_texts.py::*_state_version_7": BELOW_FLOOR,
     "unit/broker/client/test_publish_options.py::test_cluster_of_an_older_release": BELOW_FLOOR,
+    "unit/broker/client/test_publishing.py::test_publisher_continues_after_its_deduplication_state_is_evicted": (
+        "It expects a full table to evict an active producer, whose resend would be stored twice."
+    ),
     "unit/broker/client/test_vhosts.py::test_calls_to_a_virtual_host_fail_with_an_upgrade_hint": BELOW_FLOOR,
     "unit/broker/client/test_vhosts.py::test_virtual_host_is_verified_once": (
         "It counts the calls of WhoAmI, which the check of the members' release replaces."
