@@ -15,7 +15,7 @@ class PlainLink:
             self._connection.connect()
             require_calls(self._connection.server_properties)
             self._channel = self._connection.channel()
-        except BaseException:
+        except BaseException:  # No interrupt may leave the socket open.
             self.abandon()
             raise
         self._returned: list[tuple[int, bytes]] = []

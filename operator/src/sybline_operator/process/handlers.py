@@ -114,7 +114,7 @@ def _retry_after_errors(scan: Callable[..., Awaitable[Any]]) -> Callable[..., An
         while True:
             try:
                 return await scan(**asked)
-            except Exception as error:
+            except Exception as error:  # One of these errors has no class of its own.
                 if not _is_api_error(error):
                     raise
                 log.warning("discovery_begins_anew", reason=repr(error))

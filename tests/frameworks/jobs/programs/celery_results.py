@@ -64,5 +64,5 @@ def killed(value):
 def outcome(signature):
     try:
         return signature.delay().get(timeout=60)
-    except Exception as error:
+    except Exception as error:  # The test compares whatever a task has raised.
         return repr(error)
