@@ -1,18 +1,23 @@
 """Moves a worker's waits for its result backend or its broker out of its loop, which would start no task meanwhile."""
 
 import logging
+import os
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import Context, ContextVar
 from time import monotonic, sleep
 from typing import Final, NamedTuple
 
 from celery.worker import state
 
+from sybline.celery.application.chords import has_greenlets
+
 _STALLED_S: Final = 1.0
 _STOP_S: Final = 3.0
 _POLL_S: Final = 0.02
+_FORK_WAIT_S: Final = 5.0  # A call that is older waits for a server, and holds no lock of a library meanwhile.
 _serving: Final[ContextVar[object]] = ContextVar("serving", default=None)
 log = logging.getLogger(__name__)
 
@@ -31,6 +36,8 @@ class BackgroundCalls:
         self._calls: deque[_Call] = deque()  # The first is running. The prefetch bounds those with a message.
         self._changed = threading.Condition()
         self._is_closed = False
+        self._running = threading.RLock()  # A call holds it, and so does a fork. A call may fork too.
+        self._began_s = 0.0
         self._thread = threading.Thread(target=self._serve, name=name, daemon=True, context=Context())
 
     def __len__(self) -> int:
@@ -58,6 +65,21 @@ class BackgroundCalls:
         with self._changed:
             if self._thread.ident is None:
                 self._thread.start()
+                if not has_greenlets():  # They survive a fork.
+                    resume = self._resume
+                    os.register_at_fork(before=self._pause, after_in_parent=resume, after_in_child=resume)
+
+    def _pause(self) -> None:
+        """Have a fork wait for the running call, since the child would inherit its locks and never get them.
+
+        Prefork replaces a lost process just when this thread reports the loss, and kombu locks each cached property.
+        """
+        while not self._running.acquire(timeout=_POLL_S) and monotonic() - self._began_s < _FORK_WAIT_S:
+            pass
+
+    def _resume(self) -> None:
+        with suppress(RuntimeError):  # The fork has not got the lock.
+            self._running.release()
 
     def count_stalled(self) -> int:
         """Return how many messages are held up by a slow call."""
@@ -81,8 +103,10 @@ class BackgroundCalls:
                 self._changed.wait_for(lambda: self._calls or self._is_closed)
                 if self._is_closed:
                     return
+            self._began_s = monotonic()
             try:
-                self._calls[0].run()
+                with self._running:
+                    self._calls[0].run()
             except BaseException:  # A hook may raise anything, even SystemExit, and later calls would wait for ever.
                 log.exception("A call of the thread %r has failed", self._thread.name)
             self._calls.popleft()
