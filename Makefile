@@ -111,7 +111,7 @@ proto: sync  ## regenerate the code of the wire contracts
 manifest: sync  ## write what is generated from the version, the CRDs and the charts (needs helm)
 	$(BIN)/python -m charts.generate
 
-references: sync  ## write the generated parts of the manual: references, the index of ADRs, redirects
+references: sync  ## write the generated parts of the manual: references and the index of ADRs
 	$(BIN)/python -m docs.generate.pages
 
 pictures: sync  ## the pictures in docs/console.md (needs chromium)

@@ -4,12 +4,12 @@ site_dir: build/site
 strict: true
 use_directory_urls: false  # so that the site also opens from the file system
 exclude_docs: |
+  /adr/
+  /internals/
   generate/
   hooks/
   examples/**/node_modules/
   examples/**/target/
-not_in_nav: |
-  adr/*
 validation:
   omitted_files: warn
   anchors: warn
@@ -21,10 +21,8 @@ theme:
     - {media: "(prefers-color-scheme: light)", scheme: default}
     - {media: "(prefers-color-scheme: dark)", scheme: slate}
 hooks:
-  - docs/hooks/redirects.py
   - docs/hooks/repository_links.py
 plugins:
-  - meta  # The files `.meta.yml` rank the pages of their folders lower in a search.
   - search
   - mkdocstrings:
       handlers:
@@ -185,34 +183,4 @@ nav:
           - reference/limits.md
           - performance.md
           - glossary.md
-      - Releases:
-          - releases/0.12.0.md
-          - releases/0.11.0.md
-          - releases/0.10.0.md
-          - releases/0.9.0.md
-          - releases/0.8.0.md
-          - releases/0.7.0.md
-          - releases/0.6.0.md
-          - releases/0.5.0.md
-          - releases/0.4.0.md
-          - releases/0.3.0.md
-          - releases/0.2.0.md
-          - releases/0.1.0.md
-  - Contribute:
-      - internals/terms.md
-      - internals/how-to-add.md
-      - internals/testing.md
-      - internals/benchmarks.md
-      - internals/releasing.md
-      - Internals:
-          - internals/replication.md
-          - internals/membership.md
-          - internals/storage.md
-          - internals/state-machine.md
-          - internals/access.md
-          - internals/rules.md
-          - internals/wire.md
-          - internals/faults.md
-          - internals/timers.md
-          - internals/mutations.md
-      - Decisions: adr/0000-how-we-decide.md
+      - Release notes: releases/0.12.0.md

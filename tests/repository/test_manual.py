@@ -12,10 +12,8 @@ import sybline
 from docs.generate.markdown import DOCS, list_headings, to_anchor
 from docs.generate.pages import list_stale_pages
 from docs.generate.permission_table import list_rows
-from docs.generate.redirects import read_redirects
 from sybline.cli.main import build_parser
 from sybline.state_machine.permissions.actions import OPERATIONS, Action
-from tests.support import releases
 from tests.support.repository import ROOT, tracked
 
 
@@ -31,21 +29,10 @@ def test_generated_permission_table_matches_rabbitmq_docs() -> None:
     assert all(map(any, rows.values()))
 
 
-def list_anchors(text: str) -> set[str]:
-    """Return the fragments that a link to a page can have. "" is its top."""
-    return {"", *list_headings(text), *re.findall(r'<a id="(.*?)">', text)}
-
-
 def list_links(docs: Path) -> set[tuple[str, str]]:
-    """Return each page with each anchor that works in the repository."""
+    """Return each page with each fragment that a link to it can have. "" is its top."""
     pages = {str(page.relative_to(docs)): page.read_text(encoding="utf-8") for page in docs.rglob("*.md")}
-    return {(page, anchor) for page, text in pages.items() for anchor in list_anchors(text)}
-
-
-def list_site_links(docs: Path) -> set[tuple[str, str]]:
-    """Return the same for the site, which also has the pages that are only redirects."""
-    redirects = yaml.safe_load((docs / "generate/redirects.yaml").read_text(encoding="utf-8"))
-    return list_links(docs) | {(page, anchor) for page, targets in redirects.items() for anchor in targets}
+    return {(page, anchor) for page, text in pages.items() for anchor in ("", *list_headings(text))}
 
 
 def list_named_links(root: Path) -> set[tuple[str, str]]:
@@ -105,22 +92,10 @@ def test_generated_parts_of_the_manual_are_current() -> None:
     assert [str(page) for page in list_stale_pages()] == [], "run `make references`, and commit these pages"
 
 
-def test_no_redirect_hides_a_section() -> None:
-    for page, targets in read_redirects().items():
-        if "" not in targets:
-            assert targets.keys() & list_headings(page.read_text(encoding="utf-8")).keys() == set(), page
-
-
-def test_every_redirect_leads_to_a_section() -> None:
-    targets = {target.partition("#")[::2] for targets in read_redirects().values() for target in targets.values()}
-    redirected = {(str(page.relative_to(DOCS)), old) for page, targets in read_redirects().items() for old in targets}
-    assert targets - (list_links(DOCS) - redirected) == set()
-
-
-def test_links_between_pages_lead_to_sections_and_not_to_redirects() -> None:
+def test_links_between_pages_lead_to_sections() -> None:
+    """This covers the ADRs and the internals too, which the build of the site does not see."""
     texts = {page: page.read_text(encoding="utf-8") for page in tracked("*.md")}
     sections = {page: {"", *list_headings(text)} for page, text in texts.items()}
-    sections |= {page: set() for page, targets in read_redirects().items() if "" in targets}
     broken = [
         (str(page), name, anchor)
         for page, text in texts.items()
@@ -130,21 +105,7 @@ def test_links_between_pages_lead_to_sections_and_not_to_redirects() -> None:
     assert broken == []
 
 
-@pytest.mark.slow
-def test_links_into_the_manual_of_the_last_release_still_work() -> None:
-    """A moved section needs a line in docs/generate/redirects.yaml, and a page that a program names needs its file.
-
-    The redirects of that release count as its links, so this covers the manuals before it too.
-    """
-    source = releases.installed().source
-    released = {link for link in list_site_links(source / "docs") if not link[0].startswith(("adr/", "internals/"))}
-    assert len(released) > 10
-    assert sorted(released - list_site_links(DOCS)) == []
-    assert sorted(list_named_links(source) - list_links(DOCS)) == []
-
-
-def test_error_texts_alerts_and_examples_name_sections_and_not_redirects() -> None:
+def test_error_texts_alerts_and_examples_name_sections() -> None:
     named = list_named_links(ROOT)
     assert any(anchor for _, anchor in named)
     assert sorted(named - list_links(DOCS)) == []
-    assert sorted((page, anchor) for page, anchor in named if anchor in read_redirects().get(DOCS / page, ())) == []
