@@ -131,7 +131,6 @@ def test_every_document_is_linked_from_another() -> None:
         for path in texts
         if path.is_relative_to(ROOT / "docs")
         and path.parent != adr_is_a_list
-        and not texts[path].startswith("# This page has moved")
         and not any(path.name in text for other, text in texts.items() if other != path)
     ]
     assert orphans == []

@@ -1,8 +1,7 @@
 """Does the simulator have teeth? Each safety rule of the product is switched off, and a run must notice it.
 
 The rules stand in `mutation_table.py`. `python -m tests.simulation.mutations` tries the run that noticed each of them
-last time, searches another where that one does no longer, and writes `docs/internals/mutations.md` and the seeds that
-`test_mutations.py` replays.
+last time, searches another where that one does no longer, and writes the seeds that `test_mutations.py` replays.
 """
 
 import argparse
@@ -22,17 +21,7 @@ from tests.simulation.violation import Violation
 
 HERE = Path(__file__).parent
 SEEDS_FILE = HERE / "mutation_seeds.json"
-TABLE_FILE = HERE.parent.parent / "docs/internals/mutations.md"
 RUNS_MAX = 400  # of the search for one mutation
-TABLE_HEAD = """# Safety rules, and what notices when one is switched off
-
-Written by `make test SUITE=mutations` (`tests/simulation/mutations.py`); do not edit. Each line is a rule of the
-replication, the functions that were changed to break it, and the run of the simulator that noticed it:
-`make test SUITE=sim SEED=… CONFIG=…` with the rule in place passes. `tests/simulation/test_mutations.py` replays these
-runs in `make test SUITE=unit`.
-
-| rule | changed in | noticed by |
-| --- | --- | --- |"""
 
 
 @dataclass(frozen=True)
@@ -69,26 +58,15 @@ def find(mutation: Mutation, first: Sequence[tuple[str, int]] = (), runs_max: in
 
 
 def known_seeds() -> dict[str, tuple[str, int]]:
-    """Return the run that found each mutation when the table was written last."""
+    """Return the run that found each mutation in the last search."""
     known = json.loads(SEEDS_FILE.read_text(encoding="utf-8"))
     return {rule: (name, seed) for rule, (name, seed) in known.items()}
 
 
 def write_findings(findings: dict[str, Finding]) -> None:
-    """Write the table for readers and the seeds for the tests."""
+    """Write the seeds for the tests."""
     seeds = {rule: (found.name, found.seed) for rule, found in findings.items()}
     SEEDS_FILE.write_text(json.dumps(seeds, indent=1) + "\n", encoding="utf-8")
-    lines = [TABLE_HEAD]
-    for mutation in MUTATIONS:
-        found = findings[mutation.rule]
-        where = ", ".join(f"`{change.function}`" for change in mutation.changes)
-        if found.name in SCHEDULES:
-            result = f"the schedule *{found.name}*: {found.kind}"
-        else:
-            result = f"*{found.name}*, seed {found.seed}: {found.kind}"
-        lines.append(f"| {mutation.rule} | {where} | {result} |")
-    TABLE_FILE.parent.mkdir(exist_ok=True)
-    TABLE_FILE.write_text("\n".join(lines) + "\n", encoding="utf-8")
 
 
 def main() -> int:

@@ -1,7 +1,7 @@
 """Admits the publishes of all adapters, or rejects them under backpressure (Z-5, Z-7). Consumers are never blocked.
 
 A job's follow-ups pass an alarm, because its ack waits for them. They may take the place of what has been acked since
-the first of them, and a window beyond that (T-17).
+the first of them, and a window beyond that (T-18).
 """
 
 import asyncio

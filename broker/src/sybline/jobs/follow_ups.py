@@ -1,4 +1,4 @@
-"""Marks a job's follow-ups: its retry, its callbacks, its next link and its `rpc://` result (T-17, ADR-0072).
+"""Marks a job's follow-ups: its retry, its callbacks, its next link and its `rpc://` result (T-18, ADR-0072).
 
 Their job stays unacked until they are stored, so a broker that held them back could never drain. The mark is in the id
 of their producer, which no member stores with a message, and so no later message can inherit it.

@@ -1,4 +1,4 @@
-"""Cancels jobs for every adapter: it finds and reads their messages, proposes the command, and records it (F-26)."""
+"""Cancels jobs for every adapter: it finds and reads their messages, proposes the command, and records it (F-27)."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

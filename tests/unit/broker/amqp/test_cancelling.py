@@ -1,4 +1,4 @@
-"""What a worker over AMQP learns of cancelled jobs (F-26)."""
+"""What a worker over AMQP learns of cancelled jobs (F-27)."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""The API, the Python client and the command line cancel jobs in the same way (F-26)."""
+"""The API, the Python client and the command line cancel jobs in the same way (F-27)."""
 
 import asyncio
 import json

@@ -24,7 +24,6 @@ from tests.support.checkpoints import Checkpoint
 from tests.support.repository import ROOT
 
 AFTER_ALL = versions.KNOWN + 1
-PAGE = ROOT / "docs/internals/state-machine.md"
 # Release 0.1.0 made this log of all its commands, as [[index, term, payload], …], and computed the digest.
 RANDOM_LOG = ROOT / "tests/data/releases/0.1.0/random_log.xz"
 RANDOM_LOG_DIGEST = "3dc549a4eab0e29956b0d7c798c1b0a71f81cd63e844dfd88ff6dfcfe344662c"
@@ -98,19 +97,6 @@ def test_checkpoint_of_a_later_version_is_rejected_naming_both_versions(monkeypa
 def test_checkpoint_of_an_unknown_format_is_rejected(root: bytes) -> None:
     with pytest.raises(UnreadableCheckpoint):
         StateMachine.load_checkpoint(root, PageReader({}.__getitem__, is_kept=False))
-
-
-def test_every_versioned_command_and_field_is_documented() -> None:
-    page = PAGE.read_text(encoding="utf-8").partition("## Versions")[2].partition("## Changing it")[0]
-    waiting, names = [versions.Stored], set[str]()
-    while waiting:
-        cls = waiting.pop()
-        waiting += cls.__subclasses__()
-        if cls.__module__.startswith("sybline."):
-            names |= {cls.__name__} if cls.since > versions.FIRST and issubclass(cls, Command) else set()
-            names |= {name for name, since in cls.fields_since.items() if since > cls.since}
-    assert names
-    assert {name for name in names if f"`{name}`" not in page} == set()
 
 
 def test_state_version_never_decreases_and_raising_it_requests_a_checkpoint() -> None:

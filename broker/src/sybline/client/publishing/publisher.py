@@ -269,6 +269,6 @@ class Publisher(PublishStream):
 
 
 class FollowUpPublisher(Publisher):
-    """Publishes what a job's ack waits for, such as its retry. That passes an alarm and a full queue (T-17)."""
+    """Publishes what a job's ack waits for, such as its retry. That passes an alarm and a full queue (T-18)."""
 
     _producer_prefix = FOLLOW_UP_PREFIX

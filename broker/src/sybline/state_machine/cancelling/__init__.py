@@ -1,1 +1,1 @@
-"""Cancels jobs, and remembers that for as long as one of their retries or links can arrive (F-26, ADR-0081)."""
+"""Cancels jobs, and remembers that for as long as one of their retries or links can arrive (F-27, ADR-0081)."""

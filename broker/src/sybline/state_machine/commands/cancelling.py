@@ -18,7 +18,7 @@ class FoundJob(Stored, frozen=True):
 
 
 class CancelJobs(Command, frozen=True, tag=230):
-    """Remove the messages of jobs, and stop their continuations (F-26)."""
+    """Remove the messages of jobs, and stop their continuations (F-27)."""
 
     caller: Caller
     jobs: tuple[FoundJob, ...]

@@ -1,4 +1,4 @@
-"""Permission checks for cancelling jobs (F-26)."""
+"""Permission checks for cancelling jobs (F-27)."""
 
 from msgspec import Struct
 

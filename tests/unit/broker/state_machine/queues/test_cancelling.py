@@ -1,4 +1,4 @@
-"""A cancellation applies to a job, and not to one message (F-26)."""
+"""A cancellation applies to a job, and not to one message (F-27)."""
 
 import json
 

@@ -115,7 +115,7 @@ def can_accept(state: State, queue: Queue, load: Load, *, is_move: bool = False)
 
 
 def waives_limits(state: State, queue: Queue, command: Enqueue) -> bool:
-    """Return whether a queue takes a publish even if it is full (T-17).
+    """Return whether a queue takes a publish even if it is full (T-18).
 
     Workers that wait for room for their follow-ups consume nothing, so their own queue would stay full forever.
     """
