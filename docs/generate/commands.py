@@ -4,17 +4,21 @@ import argparse
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
-from docs.generate.markdown import escape, format_table, to_anchor
+from docs.generate.markdown import escape, to_anchor
 from sybline.cli.main import build_parser
 from sybline.queue_options import FIELDS
 
-_Row: TypeAlias = tuple[str, str]  # an argument and its meaning
-_Group: TypeAlias = tuple[str, str, tuple[_Row, ...]]  # a title, a description and arguments
+type _Row = tuple[str, str]  # an argument and its meaning
+type _Group = tuple[str, str, tuple[_Row, ...]]  # a title, a description and arguments
 _COMMON_USES: Final = 7  # A flag that so many commands have with the same meaning is described once.
 _REPEATED_WORDS: Final = 15  # Flags whose meanings have so many words are not described a second time.
 _OPTIONS: Final = {each.flag: each.help for each in FIELDS}  # They have a page of their own.
+# The top of the page has this exit status once.
+_USUAL_STATUS: Final = re.compile(
+    r"Exit status.*success[;,] 1(: failure| if the request was rejected or failed)[;,] 2.*"
+)
 
 
 def describe_commands() -> Iterator[str]:
@@ -26,18 +30,47 @@ def describe_commands() -> Iterator[str]:
         for group in _list_groups(parser):
             if uses[group] > 1:
                 headings.setdefault(group, f"Flags for {group[0]}, as in {parser.prog}")
-    epilogs = {parser.prog: parser.epilog or "" for parser in parsers}
     common = _find_common_flags(row for parser in parsers for row in _list_rows(parser, headings))
-    described: dict[str, list[_Row]] = {}  # the rows of each section's table
+    described: dict[str, list[_Row]] = {}  # the rows of each section
     for group, heading in headings.items():
         described[heading] = [row for row in group[2] if not any(row in rows for rows in described.values())]
+    links = {parser.prog: _list_links(parser, common, headings) for parser in parsers}
+    shared = _find_shared_links(links)
+    notes: dict[str, str] = {}  # the command under which each paragraph stands
     for parser in parsers:
         yield f"{'#' * max(2, len(parser.prog.split()))} {parser.prog}"
         yield from _describe(parser, common, headings, described)
-        yield from _format_epilog(parser, epilogs.get(parser.prog.rpartition(" ")[0], ""))
+        inherited = shared.get(parser.prog) or shared.get(parser.prog.rpartition(" ")[0], [])
+        if own := [link for link in links[parser.prog] if link not in inherited]:
+            yield f"Further flags: {', '.join(own)}."
+        if shared.get(parser.prog):
+            yield f"All of these commands take: {', '.join(inherited)}."
+        yield from _format_epilog(parser, notes)
     yield "## Common flags"
-    yield format_table(("argument", "meaning"), common)
+    yield _format_arguments(common)
     yield from _describe_groups(headings)
+
+
+def _list_links(parser: argparse.ArgumentParser, common: list[_Row], headings: dict[_Group, str]) -> list[str]:
+    """Return a link for each common flag and each shared group of a command."""
+    flags = [f"[`{_name_flag(row)}`](#common-flags)" for row in _list_rows(parser, headings) if row in common]
+    return flags + [
+        f"[{group[0]}](#{to_anchor(headings[group])})" for group in _list_groups(parser) if group in headings
+    ]
+
+
+def _find_shared_links(links: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Return the links that all subcommands of a command have. They stand once, under that command."""
+    shared: dict[str, list[str]] = {}
+    for command, own in links.items():
+        parent = command.rpartition(" ")[0]
+        if " " in parent:
+            shared[parent] = [link for link in shared.get(parent, links[parent] or own) if link in own]
+    return shared
+
+
+def _format_arguments(rows: Iterable[_Row]) -> str:
+    return "\n".join(f"- {name}: {escape(meaning)}" for name, meaning in rows)
 
 
 def _describe_groups(headings: dict[_Group, str]) -> Iterator[str]:
@@ -52,7 +85,7 @@ def _describe_groups(headings: dict[_Group, str]) -> Iterator[str]:
         yield (
             escape(description) if first == group else f"These differ from [the above](#{to_anchor(headings[first])}):"
         )
-        yield format_table(("argument", "meaning"), rows)
+        yield _format_arguments(rows)
 
 
 def _find_common_flags(rows: Iterable[_Row]) -> list[_Row]:
@@ -103,7 +136,7 @@ def _walk(parser: argparse.ArgumentParser) -> Iterator[argparse.ArgumentParser]:
 def _describe(
     parser: argparse.ArgumentParser, common: list[_Row], headings: dict[_Group, str], described: dict[str, list[_Row]]
 ) -> Iterator[str]:
-    """Yield a command's texts and arguments, and add the rows of its table to `described`."""
+    """Yield a command's texts and arguments, and add the rows that it describes to `described`."""
     groups, rows = _list_groups(parser), _list_rows(parser, headings)
     options = [row for row in rows if _is_queue_option(row)]
     own = [row for row in rows if row not in common and row not in options]
@@ -112,30 +145,35 @@ def _describe(
     linked = {group[1] for group, heading in headings.items() if heading in repeated}
     texts = (parser.description, *(group[1] for group in groups if group not in headings and group[1] not in linked))
     yield from (escape(text) for text in texts if text)
-    if any(meaning for _, meaning in own):
-        yield format_table(("argument", "meaning"), own)
-    elif own:
-        yield f"It takes {' '.join(name for name, _ in own)}."
+    if any(not meaning for _, meaning in own):
+        yield f"It takes {' '.join(name for name, _ in own if not name.startswith('`-'))}."
+    if explained := [row for row in own if row[1]]:
+        yield _format_arguments(explained)
     for heading, flags in repeated.items():
         names = ", ".join(f"`{_name_flag(row)}`" for row in flags)
         yield f"For {names}, see [{heading}](#{to_anchor(heading)})."
     if options:
         is_change = all(meaning.endswith("(default: unchanged)") for _, meaning in options)
         remark = ", and an omitted one changes nothing" if is_change else ""
-        yield f"These flags set [queue options](queue-options.md){remark}: {'; '.join(flag for flag, _ in options)}."
-    links = [f"[`{_name_flag(row)}`](#common-flags)" for row in rows if row in common]
-    links += [f"[{group[0]}](#{to_anchor(headings[group])})" for group in groups if group in headings]
-    if links:
-        yield f"Further flags: {', '.join(links)}."
+        missing = ", ".join(f"`{flag}`" for flag in _OPTIONS if flag not in map(_name_flag, options))
+        exceptions = f" except {missing}" if missing else ""
+        yield f"It also takes the flags of the [queue options](queue-options.md){exceptions}{remark}."
 
 
-def _format_epilog(parser: argparse.ArgumentParser, parents: str) -> Iterator[str]:
-    """Yield a command's examples and notes, without the paragraphs that stand under its parent or on another page."""
-    paragraphs = [each for each in (parser.epilog or "").rstrip().split("\n\n") if each not in parents]
+def _format_epilog(parser: argparse.ArgumentParser, notes: dict[str, str]) -> Iterator[str]:
+    """Yield a command's examples and notes, and add them to `notes`. A link stands for one that is there already."""
+    parents = "".join(note for note, source in notes.items() if parser.prog.startswith(f"{source} "))
+    paragraphs = (parser.epilog or "").strip("\n").split("\n\n")
+    paragraphs = [each for each in paragraphs if each not in parents and not _USUAL_STATUS.fullmatch(each)]
     actions = [each for each in paragraphs if each.startswith("actions:\n")]
-    if text := "\n\n".join(each for each in paragraphs if each not in actions):
+    sources = {each: notes.setdefault(each, parser.prog) for each in paragraphs if each not in actions}
+    if text := "\n\n".join(each for each, source in sources.items() if source == parser.prog):
         yield f"```text\n{text}\n```"
+    for source in dict.fromkeys(sources.values()):
+        if source != parser.prog:
+            yield f"See also the note under [{source}](#{to_anchor(source)})."
     if actions:
+        notes[actions[0]] = parser.prog
         yield "Another page lists the [actions](permissions.md#actions)."
 
 

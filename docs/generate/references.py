@@ -21,6 +21,12 @@ from sybline.state_machine.permissions import actions
 from sybline_operator.metrics import Metrics
 
 ROOT: Final = DOCS.parent
+# The section "Values" of the page of settings has these once.
+_USUAL_VALUES: Final = re.compile(
+    r"true or false|the path of a (file|directory)|a port from 1 to 65535|1 to 1024 bytes of UTF-8"
+    r"|up to 512 printable ASCII characters without spaces"
+)
+_SPARSE: Final = re.compile(r"Only queues with [^.]* have the series\.")  # The page of metrics explains it once.
 _LIMITS: Final = (
     ("Message body, by default (`limits.body_bytes_max`)", "BODY_BYTES_DEFAULT"),
     ("Message body, at the highest setting", "BODY_BYTES_MAX"),
@@ -118,7 +124,7 @@ def _settings() -> Iterator[str]:
                 (
                     f"`{key.name}`",
                     "required" if key.is_required else key.default and f"`{key.default}`",
-                    key.allowed,
+                    "" if _USUAL_VALUES.fullmatch(key.allowed) else key.allowed,
                     "cluster" if key.is_common else "yes" if key.is_live else "",
                     key.purpose,
                 )
@@ -138,7 +144,9 @@ def _metrics() -> Iterator[str]:
     ]
     head = ("metric", "type", "meaning")
     yield "## Members"
-    yield format_table(head, ((f"`{name}`", kind, text) for name, kind, text in sorted(families)))
+    yield format_table(
+        head, ((f"`{name}`", kind, _SPARSE.sub("Sparse.", text)) for name, kind, text in sorted(families))
+    )
     yield "## Operator"
     yield format_table(
         head,
@@ -158,7 +166,12 @@ def _describe_alert(rule: dict[str, Any]) -> tuple[str, ...]:
     summary = re.sub(r"\{\{ with .*?\{\{ end \}\}", "", rule["annotations"]["summary"])
     runbook = rule["annotations"]["runbook_url"].removeprefix("docs/")
     link = Link(f"[{read_title(DOCS / runbook.partition('#')[0])}](../{runbook})")
-    return f"`{rule['alert']}`", rule["labels"]["severity"], re.sub("{{.*?}}", "…", summary), link
+    return (
+        f"`{rule['alert']}`",
+        rule["labels"]["severity"],
+        re.sub("{{.*?}}", "…", summary).replace(" in …/…", ""),
+        link,
+    )
 
 
 def _queue_options() -> Iterator[str]:
@@ -184,9 +197,7 @@ def _default_of(option: QueueField) -> str:
 
 
 def _notes_on(option: QueueField) -> str:
-    notes = ["fixed at creation"] * option.is_fixed + ["also for a dead-letter queue"] * option.applies_to_dead_letters
-    if isinstance(option, Limit):
-        notes.append(f"files and settings also accept `{option.key}`")
+    notes = ["fixed"] * option.is_fixed + ["DLQ"] * option.applies_to_dead_letters
     return "; ".join(notes)
 
 

@@ -68,13 +68,20 @@ def test_first_page_has_the_celery_example_of_the_readme() -> None:
 
 
 @pytest.mark.slow
-def test_reference_names_each_flag_under_its_command_or_in_a_group_that_it_links_to() -> None:
+def test_reference_names_each_flag_under_its_command_or_its_parent_or_where_they_link_to() -> None:
     page = (DOCS / "reference/commands.md").read_text(encoding="utf-8")
     sections = {to_anchor(each.partition("\n")[0]): each for each in re.split(r"^##+ ", page, flags=re.MULTILINE)}
 
-    def read(anchor: str) -> str:
-        text = re.sub(r"```.*?```", "", sections[anchor], flags=re.DOTALL)  # An example does not count.
-        return text + "".join(map(read, re.findall(r"\(#(flags-for-[\w-]+)\)", text)))
+    options = (DOCS / "reference/queue-options.md").read_text(encoding="utf-8")
+
+    def read(command: str) -> str:
+        text = re.sub(r"```.*?```", "", sections[to_anchor(command)], flags=re.DOTALL)  # An example does not count.
+        text += "".join(
+            re.findall("All of these commands take.*", sections.get(to_anchor(command.rpartition(" ")[0]), ""))
+        )
+        text += "".join(sections[anchor] for anchor in re.findall(r"\(#(flags-for-[\w-]+)\)", text))
+        text += "".join(sections[anchor] for anchor in re.findall(r"\[the above\]\(#([\w-]+)\)", text))
+        return text + options * ("(queue-options.md)" in text)
 
     parsers, flags = [build_parser()], []
     for parser in parsers:
@@ -83,7 +90,7 @@ def test_reference_names_each_flag_under_its_command_or_in_a_group_that_it_links
                 parsers += dict.fromkeys(action.choices.values())
             elif action.option_strings and action.help != argparse.SUPPRESS and action.dest not in ("help", "version"):
                 flags.append((parser.prog, action.option_strings[0]))
-    missing = [(command, flag) for command, flag in flags if not re.search(f"`{flag}[`, ]", read(to_anchor(command)))]
+    missing = [(command, flag) for command, flag in flags if not re.search(f"`{flag}[`, ]", read(command))]
     assert len(flags) > 100
     assert missing == []
 
