@@ -1,4 +1,4 @@
-"""An MkDocs hook for links to files that are not on the site. They work in the repository; the site shows their path."""
+"""An MkDocs hook for links that leave the site. They work in the repository; the site shows their path instead."""
 
 import posixpath
 import re

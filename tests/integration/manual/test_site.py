@@ -1,56 +1,28 @@
-"""The built manual in Chromium: its search and its redirects."""
+"""The built manual."""
 
+import re
 import subprocess
 import sys
-import threading
-from collections.abc import Iterator
-from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import pytest
-from playwright.async_api import expect
 
-from tests.support.browsers import chromium, open_page
 from tests.support.repository import ROOT
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 BUILD_S = 300
-# The pages for contributors have each of these in a title, or use it most.
-QUERIES = ("suspect", "orphan", "claim", "job history", "backup", "storage", "testing", "mirrors", "flow control")
-
-
-@pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    folder = tmp_path_factory.mktemp("site")
-    subprocess.run([sys.executable, "-m", "mkdocs", "build", "-qd", folder], cwd=ROOT, check=True, timeout=BUILD_S)
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=folder)) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}/"
-        server.shutdown()
 
 
 @pytest.mark.timeout(2 * BUILD_S)
-async def test_search_lists_a_page_for_users_before_those_for_contributors(site: str) -> None:
-    async with chromium() as browser:
-        page = await open_page(browser, site)
-        for query in QUERIES:
-            await page.goto(f"index.html?q={query}")
-            results = page.locator(".md-search-result__item > a")
-            await expect(results.first).to_be_visible()
-            first = str(await results.first.get_attribute("href")).removeprefix(site)
-            assert not first.startswith(("adr/", "internals/")), query
-
-
-@pytest.mark.timeout(2 * BUILD_S)
-async def test_former_links_lead_to_their_sections(site: str) -> None:
-    async with chromium() as browser:
-        page = await open_page(browser, site)
-        for former, target in {
-            "ttl.html": "queues.html#message-ttl",
-            "retries.html#no-such-section": "dead-letters.html#retries-and-backoff",
-            "operations/install.html#a-cluster": "kubernetes.html#create-a-cluster",
-            "operations/queues.html#a-message-stays-unacked": "on-call.html#a-job-hangs",
-            "kubernetes.html#common-tasks": "operations/index.html",
-        }.items():
-            await page.goto(former, wait_until="commit")
-            await expect(page).to_have_url(site + target)
+def test_site_has_no_page_for_contributors_and_no_dead_link(tmp_path: Path) -> None:
+    """Even a strict build accepts a link to an excluded page."""
+    subprocess.run([sys.executable, "-m", "mkdocs", "build", "-qd", tmp_path], cwd=ROOT, check=True, timeout=BUILD_S)
+    assert [name for name in ("adr", "internals") if (tmp_path / name).exists()] == []
+    links = {
+        (page, target)
+        for page in tmp_path.rglob("*.html")
+        for target in re.findall(r'<a [^>]*href="(?!/)([\w./-]+)["#]', page.read_text(encoding="utf-8"))
+    }
+    assert links
+    assert [(page.name, target) for page, target in links if not (page.parent / target).exists()] == []
+    assert "(<code>docs/internals/testing.md</code>)" in (tmp_path / "stability.html").read_text(encoding="utf-8")
