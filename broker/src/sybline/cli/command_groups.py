@@ -83,7 +83,7 @@ class CommandGroup:
         self._alone = alone
         self._examples = examples
         self._in_vhost = in_vhost
-        self._commands: list[tuple[str, str, str, AdminCommand]] = []
+        self._commands: list[tuple[str, str, str, AdminCommand | CommandGroup]] = []
 
     def command(
         self,
@@ -105,6 +105,14 @@ class CommandGroup:
             return work
 
         return declare
+
+    def share(self, other: CommandGroup, *names: str) -> None:
+        """Offer these commands of another group here too."""
+        self._commands += [each for each in other._commands if each[0] in names]
+
+    def nest(self, name: str, text: str, other: CommandGroup) -> None:
+        """Offer all commands of another group below `name`."""
+        self._commands.append((name, text, "", other))
 
     def add_arguments(self, parser: Any) -> None:
         """Add the commands to the group's parser."""

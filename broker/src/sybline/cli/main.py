@@ -66,7 +66,7 @@ _COMMANDS: tuple[Any, ...] = (
     dev,
     login,
     messages,
-    _LazyCommand("jobs", "see why jobs wait; list, retry, run and cancel them", "jobs"),
+    _LazyCommand("jobs", "see why jobs wait; list, retry, cancel, pause and limit them", "jobs"),
     _LazyCommand("queues", "pause, limit and manage queues, their tenants and messages", "queues"),
     _LazyCommand("readers", "manage the named readers of a stream", "readers"),
     _LazyCommand("exchanges", "inspect and manage exchanges and their bindings", "exchanges"),

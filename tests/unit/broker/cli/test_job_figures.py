@@ -315,7 +315,7 @@ async def test_job_defaults_turn_the_figures_on_unless_the_option_says_never(api
         assert (await typed(f"queues update q {flags}"))[0] == 0
         listed = await read(api)
         assert (list(listed.queues), list(listed.jobs)) == (queues, [])
-    assert "`sybline queues update q --job-figures always`" in (await typed("queues jobs q"))[1]
+    assert "`sybline jobs update q --job-figures always`" in (await typed("queues jobs q"))[1]
     assert (await typed("queues jobs misspelt"))[0] == 1
 
 

@@ -81,6 +81,7 @@ async def test_printed_remedy_ends_the_wait(broker, typed, cause, sentence, valu
         [wait] = (each for each in (await read(typed, ""))["queues"][1]["waits"] if each["kind"] != "no_worker")
         assert wait["text"].endswith(sentence)
         remedy = wait["remedy"].removeprefix("sybline ").replace(" N", f" {value}").replace("RATE", value)
+        assert remedy.startswith("jobs ")
         assert (await typed(remedy))[0] == 0
         held += [await consumer.receive() for _ in range(4 - len(held))]
         assert (await read(typed, ""))["queues"][1]["waits"] == []
@@ -239,6 +240,17 @@ async def test_summary_of_many_queues_is_short(broker, typed, monkeypatch):
     _, row, others, *_ = (await typed("jobs"))[1].splitlines()
     assert (row.split()[0], others.startswith("and 1 more queue with 0 waiting")) == ("shop", True)
     assert len((await read(typed, ""))["queues"]) == 2
+
+
+async def test_jobs_pauses_and_limits_a_tenant_and_lists_schedules(broker, typed):
+    await typed("jobs pause shop --tenant acme")
+    await typed("jobs update shop --tenant globex --rate-limit 5/s")
+    overrides = (await read(typed, "overrides shop"))["groups"]
+    assert [(each["options"].get("paused", False), each["group"]) for each in overrides] == [
+        (True, "acme"),
+        (False, "globex"),
+    ]
+    assert await typed("jobs schedules list") == (0, "no schedules")
 
 
 async def test_limit_of_a_policy_names_the_policy_as_its_remedy(broker, typed):

@@ -18,7 +18,9 @@ async def list_jobs(client: MemberClient, arguments: Namespace) -> CommandResult
     response: pb.ListJobFiguresResponse = await client.call_with_retries("Queues.ListJobFigures", request)
     if not (response.queues or response.jobs):
         subject = f"queue {arguments.name} has no" if arguments.name else "no queue that you may peek at has"
-        command = format_queue_command(arguments, "update", arguments.name or "QUEUE", "--job-figures", "always")
+        command = format_queue_command(
+            arguments, "update", arguments.name or "QUEUE", "--job-figures", "always", under="jobs"
+        )
         return CommandResult(response, f"{subject} job figures; turn them on with `{command}`")
     unlisted = response.total - len(response.jobs)
     if job := getattr(arguments, "job", None):

@@ -107,9 +107,9 @@ def _name_remedy(wait: pb.Wait, queue: pb.Queue, arguments: Namespace) -> str:
     if wait.policy:
         return f"change the {wait.policy}"
     if wait.kind == "paused":
-        return format_queue_command(arguments, "resume", queue.name, *tenant)
+        return format_queue_command(arguments, "resume", queue.name, *tenant, under="jobs")
     if wait.kind in _LIMIT_FLAGS:
-        return format_queue_command(arguments, "update", queue.name, *tenant, *_LIMIT_FLAGS[wait.kind])
+        return format_queue_command(arguments, "update", queue.name, *tenant, *_LIMIT_FLAGS[wait.kind], under="jobs")
     return _ADVICE.get(wait.kind, "")
 
 

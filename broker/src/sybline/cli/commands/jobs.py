@@ -15,6 +15,8 @@ from sybline.cli.commands.job_selection import JobSelection, add_job_filter, par
 from sybline.cli.commands.job_summary import summarise
 from sybline.cli.commands.queue_messages import format_queue_command, tabulate_counts
 from sybline.cli.commands.queue_texts import format_time_until
+from sybline.cli.commands.queues import QUEUES
+from sybline.cli.commands.schedules import SCHEDULES
 from sybline.cli.member_client import MemberClient
 from sybline.cli.output import (
     CommandResult,
@@ -43,8 +45,9 @@ examples:
   sybline jobs show JOB_ID                                 what happened to one job
   sybline jobs retry --tenant acme                         run a tenant's failed jobs again
   sybline jobs figures                                     which job is slow or failing
-  sybline queues update orders --tenant acme --max-running 8 --rate-limit 50/s
-  sybline queues pause orders --tenant acme                until `sybline queues resume`
+  sybline jobs update orders --tenant acme --max-running 8 --rate-limit 50/s
+  sybline jobs pause orders --tenant acme                  until `sybline jobs resume`
+  sybline jobs schedules list                              when each periodic job runs
 
 Exit status: 0 on success, 1 if the request failed or a change is incomplete, 2 for invalid arguments.
 """,
@@ -191,7 +194,7 @@ async def _history(client: MemberClient, arguments: Namespace) -> CommandResult:
     begins_ms = 0
     for queue in selection.queues:
         if not effective_options(queue).job_history_ms:
-            command = format_queue_command(arguments, "update", queue.name, "--job-history", "7d")
+            command = format_queue_command(arguments, "update", queue.name, "--job-history", "7d", under="jobs")
             selection.notes.append(f"Queue {queue.name} has no job history; turn it on with `{command}`.")
             continue
         with selection.noting(queue.name):
@@ -208,3 +211,7 @@ async def _history(client: MemberClient, arguments: Namespace) -> CommandResult:
         lines.append(f"Runs before {job_history.format_time(begins_ms)} may not be recorded.")
     shown = [{"queue": queue, "tenant": each.group, **as_dict(each)} for queue, each in runs[: arguments.count]]
     return selection.report({"runs": shown, "since_ms": begins_ms}, [*map(escape_controls, lines)])
+
+
+JOBS.share(QUEUES, "update", "pause", "resume", "overrides")
+JOBS.nest("schedules", "list, pause, run and forget periodic jobs", SCHEDULES)

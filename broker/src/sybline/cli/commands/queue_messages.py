@@ -34,10 +34,10 @@ async def get_queue(client: MemberClient, name: str) -> pb.Queue:
     return queue
 
 
-def format_queue_command(arguments: Namespace, action: str, queue: str, *flags: str) -> str:
-    """Return a `sybline queues` command to suggest, in the virtual host of the running one."""
+def format_queue_command(arguments: Namespace, action: str, queue: str, *flags: str, under: str = "queues") -> str:
+    """Return a command of `sybline queues` or `sybline jobs` to suggest, in the virtual host of the running one."""
     vhost = flag_words("--vhost", arguments.in_vhost or "")
-    return format_command("sybline", "queues", action, *operand_words(queue, *vhost, *flags))
+    return format_command("sybline", under, action, *operand_words(queue, *vhost, *flags))
 
 
 # --- peek ---
