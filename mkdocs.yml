@@ -42,42 +42,38 @@ markdown_extensions:
   - pymdownx.highlight
   - toc: {permalink: true, slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}}
 nav:
-  - Start:
-      - Getting started: index.md
-      - tutorials/worker.md
-      - docker.md
-      - comparison.md
-      - stability.md
   - Jobs:
-      - Set up:
+      - Getting started: index.md
+      - Your framework:
           - celery.md
-          - celery-from-redis.md
+          - dramatiq.md
           - django.md
           - taskiq.md
-          - jobs.md
-          - celery-removal.md
-      - Write tasks:
-          - tutorials/celery.md
-          - flow-control.md
-          - unique-jobs.md
-          - periodic-jobs.md
-          - results.md
-          - cancelling.md
+      - limits.md
+      - results.md
+      - failed-jobs.md
+      - periodic-jobs.md
+      - testing.md
+      - kubernetes.md
+      - production.md
+      - on-call.md
+  - Look up:
+      - Choosing Sybline:
+          - comparison.md
+          - stability.md
+          - docker.md
+      - More about jobs:
+          - celery-from-redis.md
           - celery-batches.md
-          - testing.md
-      - Deploy:
-          - production.md
+          - celery-advanced.md
           - long-jobs.md
-          - autoscaling.md
-      - When jobs fail:
-          - finding-jobs.md
           - job-history.md
-          - dead-letters.md
+          - autoscaling.md
   - Operate:
       - operations/README.md
       - Install:
           - tutorials/kubernetes.md
-          - kubernetes.md
+          - kubernetes-clusters.md
           - kubernetes-resources.md
           - kubectl-plugin.md
           - operations/gitops.md
@@ -96,8 +92,8 @@ nav:
           - policies.md
           - tls.md
       - Find a problem:
-          - on-call.md
           - operations/monitoring.md
+          - operations/queue-trouble.md
           - operations/troubleshooting.md
           - operations/clocks.md
       - Change a cluster:
@@ -119,10 +115,14 @@ nav:
           - operations/disk-snapshots.md
   - Messaging:
       - Queues and messages:
+          - messaging.md
           - queues.md
           - publishing.md
           - routing.md
           - consuming.md
+          - dead-letters.md
+          - flow-control.md
+          - unique-jobs.md
           - streams.md
           - delayed-messages.md
           - ordering.md
@@ -167,6 +167,7 @@ nav:
           - reference/streams.md
           - reference/amqp.md
           - amqp-differences.md
+          - reference/jobs.md
           - reference/celery.md
           - reference/setup-differences.md
           - reference/definitions.md

@@ -37,7 +37,7 @@ _VERSIONED: Final = (
     "charts/*/values.yaml",
     "compose.yaml",
     "docs/docker.md",
-    "docs/kubernetes.md",
+    "docs/kubernetes-clusters.md",
     "docs/tutorials/kubernetes.md",
     "examples/**/*.yaml",
     "examples/*/Dockerfile",

@@ -110,7 +110,7 @@ permissions:  ## random permissions on all interfaces, and the recorded verdicts
 logins:  ## token logins with Keycloak, oidc-provider, Chromium, RabbitMQ and its Java client (needs Maven, npm and micromamba); SEED=n, N=tokens
 	SEED=$(SEED) N=$(N) $(BIN)/pytest -rP --show-capture stdout --timeout 900 tests/interop/logins/keycloak.py tests/interop/logins/real_provider.py tests/interop/logins/rabbitmq_scopes.py
 
-flow:  ## the model of queues; flow control's tutorial, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences for each of five focuses (default 2000)
+flow:  ## the model of queues; the example of docs/limits.md, and Celery, dramatiq and Go through a failover (needs Go); K=expression, SEED=first, N=sequences for each of five focuses (default 2000)
 	.venv-tools/bin/uv pip install -q --python $(BIN)/python --target build/flow $$(grep -o 'dramatiq==[0-9.]*' pyproject.toml)
 	FLOW_SEED=$(SEED) FLOW_N=$(or $(N),2000) $(BIN)/pytest -rP --show-capture stdout --timeout 3600 -k '$(K)' \
 	  tests/unit/broker/state_machine/queues/test_model.py tests/frameworks/flow_control/clients.py

@@ -1,4 +1,4 @@
-"""The four questions of docs/finding-jobs.md. Each starts on the overview, and takes at most three clicks."""
+"""Four questions of a person on call. Each starts on the overview, and takes at most three clicks."""
 
 import re
 from pathlib import Path

@@ -158,21 +158,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected"
-          runbook_url: docs/on-call.md#a-queue-is-full
+          runbook_url: docs/operations/queue-trouble.md#a-queue-is-full
       - alert: SyblineQueueAlmostFull
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above"
-          runbook_url: docs/on-call.md#a-queue-is-full
+          runbook_url: docs/operations/queue-trouble.md#a-queue-is-full
       - alert: SyblineUniqueKeysAlmostFull
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_unique_keys_fill_ratio) >= 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} is at 80 % of its limit of unique keys or above"
-          runbook_url: docs/on-call.md#a-queue-has-many-unique-keys
+          runbook_url: docs/operations/queue-trouble.md#a-queue-has-many-unique-keys
       - alert: SyblineScheduleOverdue
         expr: min by (namespace, sybline_io_cluster, vhost, queue, schedule) (sybline_schedule_overdue_seconds) > 0
         for: 5m
@@ -198,7 +198,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}"
-          runbook_url: docs/on-call.md#a-queue-rejects-publishes
+          runbook_url: docs/operations/queue-trouble.md#a-queue-rejects-publishes
       # increase() misses a failure before the first scrape of a new queue, so the second part looks for series that
       # are new although their cluster was already scraped.
       - alert: SyblineJobsFailing
@@ -284,13 +284,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}"
-          runbook_url: docs/on-call.md#messages-were-deleted
+          runbook_url: docs/operations/queue-trouble.md#messages-were-deleted
       - alert: SyblineMessagesDropped
         expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}"
-          runbook_url: docs/on-call.md#messages-were-deleted
+          runbook_url: docs/operations/queue-trouble.md#messages-were-deleted
       # The bytes of a queue leave out the headers, which take about 1 KiB for each Celery task.
       - alert: SyblineDeadLettersPileUp
         expr: >-
@@ -305,7 +305,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} keeps more than 100,000 failed jobs, or they take a tenth as much as its free disk space: retry or delete them"
-          runbook_url: docs/jobs.md#failed-jobs
+          runbook_url: docs/failed-jobs.md#deleting-failed-jobs
       - alert: SyblineDeadLettersWait
         expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_messages{state="parked"}) > 0
         for: 5m

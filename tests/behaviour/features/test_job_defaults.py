@@ -1,4 +1,4 @@
-"""The job defaults and the extensions for plain AMQP, as docs/jobs.md has them."""
+"""The job defaults and the extensions for plain AMQP, as docs/reference/jobs.md has them."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The limits in an application's code (Q-21), as docs/flow-control.md has them."""
+"""The limits in an application's code (Q-21), as docs/limits.md has them."""
 
 import asyncio
 

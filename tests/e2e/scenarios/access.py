@@ -46,7 +46,7 @@ def connect_as_documented(life: Life) -> None:
     there, kube = replace(life, name="exposed"), life.kube
     taken = kube.kubectl("get", "services", "--all-namespaces", "-o", "jsonpath={..nodePort}").split()
     port = next(each for each in reversed(NODE_PORTS) if str(each) not in taken)
-    addresses, spec = there.node_addresses(port), _read_example("kubernetes.md", "External clients")["spec"]
+    addresses, spec = there.node_addresses(port), _read_example("kubernetes-clusters.md", "External clients")["spec"]
     spec["externalService"]["nodePorts"]["grpc"] = port
     spec["tls"]["extraNames"] += {host_and_port(each)[0] for each in addresses}
     body, team = there.resource(1), Team(there, kube)

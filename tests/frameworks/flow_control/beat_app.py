@@ -1,12 +1,17 @@
-"""A periodic task whose first attempt fails, in the application of the tutorial, which must be in `tasks.py`."""
+"""A periodic task whose first attempt fails."""
 
+import os
 import time
 from pathlib import Path
 
-from tasks import app
+from celery import Celery
+
+import sybline.celery
 
 PERIOD_S = 1.0
-app.conf.beat_schedule["report"] |= {"task": "flaky", "schedule": PERIOD_S}
+app = Celery("tasks", broker=os.environ["AMQP_URL"])
+sybline.celery.setup(app, results="1h")
+app.conf.update(task_default_queue="reports", beat_schedule={"report": {"task": "flaky", "schedule": PERIOD_S}})
 
 
 @app.task(name="flaky", bind=True, ignore_result=True)

@@ -1,4 +1,4 @@
-"""A Celery application with the settings of the tutorial. Run as a program, it sends the jobs."""
+"""A Celery application whose jobs meet the limits. Run as a program, it sends the jobs."""
 
 from celery import Celery
 

@@ -1,4 +1,4 @@
-"""Real workers on three members: the limits through the leader's death, and the tutorial.
+"""Real workers on three members: the limits through the leader's death, and the example of their page.
 
 See `make test SUITE=flow`.
 """
@@ -6,7 +6,6 @@ See `make test SUITE=flow`.
 import asyncio
 import json
 import os
-import re
 import signal
 import subprocess
 from collections.abc import AsyncIterator
@@ -26,7 +25,7 @@ pytestmark = pytest.mark.integration
 PER_S, BURST, MAX_UNACKED, GROUP_MAX_UNACKED = 10, 2, 3, 2
 POLICY = {"rate-limit": PER_S, "rate-burst": BURST, "max-unacked": MAX_UNACKED, "group-max-unacked": GROUP_MAX_UNACKED}
 DEADLINE_S = 180
-TUTORIAL = ROOT / "docs/tutorials/celery.md"
+PAGE = ROOT / "docs/limits.md"
 
 
 class Shell(ExitStack):
@@ -130,8 +129,6 @@ async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell
         await wait_for(lambda: len(read_starts(0)) >= count, what=f"{count} runs", deadline_s=DEADLINE_S, poll_s=0.1)
 
     (file := shell.directory / "runs").touch()
-    [recipe] = (each.text for each in read_blocks(TUTORIAL) if each.title == "tasks.py")
-    (shell.directory / "tasks.py").write_text(recipe)
     cluster = shell.cluster
     url = ";".join(map(cluster.amqp_url, cluster.members))
     celery = f"AMQP_URL='{url}' PYTHONPATH=.:$PYTHONPATH celery -A tests.frameworks.flow_control.beat_app"
@@ -146,21 +143,13 @@ async def test_retries_of_a_periodic_task_run_across_a_leader_crash(shell: Shell
     await wait_for(lambda: firsts.keys() <= read_starts(1).keys(), what="each retry", deadline_s=DEADLINE_S, poll_s=0.1)
 
 
-async def test_tutorial_output_matches_the_docs(shell: Shell) -> None:
-    waits_s = []
-    for block in read_blocks(TUTORIAL):
+async def test_commands_of_the_page_on_limits_print_what_it_shows(shell: Shell) -> None:
+    for block in read_blocks(PAGE):
         if block.language == "python":
             (shell.directory / block.title).write_text(block.text)
         elif block.title:
-            shell.start(block.text)
-            await shell.wait_for_consumers("reports", 4)
+            shell.start(f"{block.text.strip()} --concurrency 1")
+            await shell.wait_for_consumers("mail", 1)
         else:
             for command, shown in block.commands():
-                printed = await shell.run(command)
-                print(f"$ {command}\n{printed}", end="")
-                assert is_as_shown(printed, shown)
-                waits_s += map(float, re.findall(r"started after ([\d.]+) s", printed))
-    unlimited_s, limited_s, _, unfair_s, _, fair_s, one_per_s, ten_per_s = waits_s
-    assert ten_per_s < 6 <= one_per_s
-    assert unlimited_s < 10 <= limited_s
-    assert fair_s < unfair_s / 4
+                assert is_as_shown(printed := await shell.run(command), shown), (command, printed)

@@ -1,4 +1,4 @@
-"""The column of taskiq in docs/jobs.md, with a real worker. `make test SUITE=jobs` installs taskiq and runs this."""
+"""The features for jobs of taskiq, with a real worker. `make test SUITE=jobs` installs taskiq and runs this."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The column of dramatiq in docs/jobs.md, with a real worker."""
+"""docs/dramatiq.md, with a real worker."""
 
 from collections import Counter
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The four questions of docs/finding-jobs.md, with a worker of dramatiq."""
+"""The four questions of a person on call, with a worker of dramatiq."""
 
 import asyncio
 import socket

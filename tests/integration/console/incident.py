@@ -1,4 +1,4 @@
-"""The incident of docs/finding-jobs.md, with a real Celery worker: for its tests and for its picture."""
+"""The incident of docs/failed-jobs.md, with a real Celery worker: for its tests and for its picture."""
 
 import asyncio
 import contextlib
@@ -14,18 +14,49 @@ from playwright.async_api import Page, expect
 
 from sybline.service import scans
 from tests.support.amqp import Amqp
-from tests.support.cluster import ADMIN, ADMIN_PASSWORD, ROOT, SYBLINE
+from tests.support.cluster import ADMIN, ADMIN_PASSWORD, SYBLINE
 from tests.support.console_scene import fill, move_to
 from tests.support.python_client import total
-from tests.support.transcripts import read_blocks
 from tests.support.waiting import HANG_S, wait_for
 
-BLOCKS: Final = read_blocks(ROOT / "docs/finding-jobs.md")
+# The page shows the numbers of two of its lines.
+APPLICATION: Final = """\
+import os
+
+from celery import Celery
+
+import sybline.celery
+
+app = Celery("shop", broker=os.environ["AMQP_URL"])
+sybline.celery.setup(app)
+app.conf.task_default_queue = "reports"
+
+
+@app.task(tenant="account")
+def send_invoice(account, customer):
+    if not os.path.exists("mail-server-is-up"):
+        raise ConnectionError(f"no answer for /invoices/2027{customer:04}")
+    print(f"sent the invoice of customer {customer}")
+
+
+@app.task(name="crm.sync", tenant="account")
+def sync(account, customer):
+    raise LookupError("no such account")
+
+
+def send(task, tenant, customers):
+    for each in customers:
+        task.apply_async([tenant, each], task_id=f"{tenant}-{each}")
+"""
+SCENE: Final = (
+    'send(sync, "acme", range(300)); send(send_invoice, "acme", range(300, 305)); '
+    'send(send_invoice, "globex", range(7)); send(sync, "initech", range(2))'
+)
 MAIL_ERROR: Final = "ConnectionError: no answer for /invoices/"
 
 
 class Incident:
-    """A terminal with the page's application, in front of one member."""
+    """A terminal with the application behind the page's examples, in front of one member."""
 
     def __init__(self, amqp: Amqp, directory: Path) -> None:
         (directory := directory / "demo").mkdir()  # The frames of errors name it.
@@ -37,7 +68,7 @@ class Incident:
             "SYB_PASSWORD": ADMIN_PASSWORD,
             "AMQP_URL": f"amqp://{ADMIN}:{ADMIN_PASSWORD}@127.0.0.1:{amqp.server.port}",
         }
-        (directory / BLOCKS[0].title).write_text(BLOCKS[0].text)
+        (directory / "shop.py").write_text(APPLICATION)
 
     async def type(self, command: str) -> str:
         """Run a command that must succeed, and return what it has printed."""
@@ -49,12 +80,12 @@ class Incident:
         return str(ran.stdout)
 
     async def set_the_scene(self) -> None:
-        for command, _ in BLOCKS[1].commands():
-            await self.type(command)
+        """One tenant floods the queue while no worker runs."""
+        await self.type(shlex.join(["python", "-c", f"from shop import *; {SCENE}"]))
 
     @contextlib.contextmanager
     def running_worker(self) -> Iterator[None]:
-        [command] = [shlex.split(each.text) for each in BLOCKS if each.title == "Worker"]
+        command = ["celery", "-A", "shop", "worker", "--pool", "solo"]
         with (
             (self.directory / "worker.log").open("w") as log,
             subprocess.Popen(command, cwd=self.directory, env=self._environment, stdout=log, stderr=log) as worker,
@@ -74,7 +105,7 @@ class Incident:
 
 
 async def delete_the_flood(page: Page) -> None:
-    """Follow the section "Whose backlog is it?" in the console."""
+    """Find out in the console whose backlog it is, and delete that."""
     largest = page.get_by_label("Largest tenants and jobs").locator("tbody td")
     jobs = ["crm.sync", "302", "shop.send_invoice", "12"]
     with patch.object(scans, "CALL_S", HANG_S):  # The page counts for one call, which must cover all on a busy machine.
@@ -95,7 +126,7 @@ async def delete_the_flood(page: Page) -> None:
 
 
 async def select_the_mail_errors(page: Page) -> None:
-    """Follow the section "Why did these fail?" in the console, up to the picture."""
+    """Narrow the failed jobs in the console to one error, as in the picture."""
     await page.get_by_role("link", name="Failed jobs", exact=True).click()
     await expect(page.get_by_role("row", name="reports")).to_contain_text("12 ConnectionError")
     await page.get_by_role("link", name="reports", exact=True).click()

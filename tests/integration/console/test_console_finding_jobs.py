@@ -1,9 +1,8 @@
-"""docs/finding-jobs.md with a real Celery worker, in the console and on the command line; and the console's search."""
+"""docs/failed-jobs.md with a real Celery worker, in the console and on the command line; and the console's search."""
 
 import json
 import re
 import shlex
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,13 +11,14 @@ from playwright.async_api import Page, expect
 from sybline.service import scans
 from sybline.v1 import mq_pb2
 from tests.integration.console.console_browser import HOSTILE, IN_ONE_BROWSER, amqp, api, context, page, port
-from tests.integration.console.incident import BLOCKS, MAIL_ERROR, Incident, delete_the_flood, select_the_mail_errors
+from tests.integration.console.incident import MAIL_ERROR, Incident, delete_the_flood, select_the_mail_errors
 from tests.support.amqp import Amqp
 from tests.support.api_server import Api
+from tests.support.cluster import ROOT
 from tests.support.console_scene import fill, log_in, move_to
 from tests.support.job_scene import FAILING, SLOWER, run_jobs
 from tests.support.python_client import connect, total
-from tests.support.transcripts import is_as_shown
+from tests.support.transcripts import Block, is_as_shown, read_blocks
 
 __all__ = ["amqp", "api", "context", "page", "port"]
 pytestmark = [pytest.mark.integration, IN_ONE_BROWSER]
@@ -50,16 +50,21 @@ async def test_incident_is_resolved_in_the_console(page: Page, amqp: Amqp, tmp_p
 
 async def test_commands_of_the_incident_print_what_the_page_shows(amqp: Amqp, tmp_path: Path) -> None:
     incident = Incident(amqp, tmp_path)
-    with ExitStack() as stack:
-        for block in BLOCKS[1:]:
-            if block.title:
-                stack.enter_context(incident.running_worker())
-                await incident.wait_for_dead_letters()
-                continue
-            for command, shown in block.commands():
-                assert is_as_shown(printed := await incident.type(command), shown), (command, printed)
+    count, retry, find, cancel, expire = read_blocks(ROOT / "docs/failed-jobs.md")
+
+    async def follow(*blocks: Block) -> None:
+        for command, shown in (each for block in blocks for each in block.commands()):
+            assert is_as_shown(printed := await incident.type(command), shown), (command, printed)
+
+    await incident.set_the_scene()
+    await follow(find, cancel)
+    with incident.running_worker():
+        await incident.wait_for_dead_letters()
+        (incident.directory / "mail-server-is-up").touch()
+        await follow(count, retry, expire)
         await incident.wait_for_invoices()
-    printed = await incident.type("python -c " + shlex.quote("import sybline\n" + BLOCKS[-1].text))
+    [program] = (each.text for each in read_blocks(ROOT / "docs/reference/jobs.md") if "redrive_jobs" in each.text)
+    printed = await incident.type("python -c " + shlex.quote("import sybline\n" + program))
     assert printed.splitlines() == [*(f"sync('initech', {n}) LookupError: no such account" for n in range(2)), "2"]
 
 

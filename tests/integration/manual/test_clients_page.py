@@ -35,8 +35,8 @@ def programs(page: str) -> list[str]:
     return [block for block in blocks if "sybline.connect(" in block]
 
 
-async def test_python_example_of_getting_started_delivers_a_message(cluster: Cluster, tmp_path: Path) -> None:
-    [program] = programs("docs/index.md")
+async def test_python_example_of_the_first_messages_delivers_a_message(cluster: Cluster, tmp_path: Path) -> None:
+    [program] = programs("docs/messaging.md")
     program = program.replace("localhost:2221", cluster.addresses[0]).replace('"orders"', '"first"')
     (tmp_path / "client.py").write_text(program)
     assert await run(tmp_path, "client.py") == "b'hello'\n"

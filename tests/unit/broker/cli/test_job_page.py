@@ -1,4 +1,4 @@
-"""docs/finding-jobs.md on the command line: states, causes, workers, times, rescheduling and warnings."""
+"""docs/failed-jobs.md on the command line: states, causes, workers, times, rescheduling and warnings."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Programs list, count, redrive and delete jobs, and read their history (docs/finding-jobs.md)."""
+"""Programs list, count, redrive and delete jobs, and read their history (docs/reference/jobs.md)."""
 
 import asyncio
 import pickle

@@ -431,7 +431,7 @@ spec:
         severity: warning
     - alert: SyblineQueueFull
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-is-full
+        runbook_url: https://git.example/sybline/docs/operations/queue-trouble.md#a-queue-is-full
         summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} is full, so publishes to its routing keys are rejected
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 1
@@ -440,7 +440,7 @@ spec:
         severity: critical
     - alert: SyblineQueueAlmostFull
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-is-full
+        runbook_url: https://git.example/sybline/docs/operations/queue-trouble.md#a-queue-is-full
         summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} is at 90 % of a limit or above
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_fill_ratio{overflow=""}) >= 0.9
@@ -449,7 +449,7 @@ spec:
         severity: warning
     - alert: SyblineUniqueKeysAlmostFull
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-has-many-unique-keys
+        runbook_url: https://git.example/sybline/docs/operations/queue-trouble.md#a-queue-has-many-unique-keys
         summary: The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} is at 80 % of its limit of unique keys or above
       expr: max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_unique_keys_fill_ratio) >= 0.8
@@ -484,7 +484,7 @@ spec:
         severity: warning
     - alert: SyblineQueueRejectsPublishes
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#a-queue-rejects-publishes
+        runbook_url: https://git.example/sybline/docs/operations/queue-trouble.md#a-queue-rejects-publishes
         summary: 'The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} rejected publishes: {{ $labels.reason }}'
       expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_publish_refused_total{reason!="skipped"}[5m]))
@@ -582,7 +582,7 @@ spec:
         severity: warning
     - alert: SyblineMessagesDeleted
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#messages-were-deleted
+        runbook_url: https://git.example/sybline/docs/operations/queue-trouble.md#messages-were-deleted
         summary: 'The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} deleted messages that nobody had processed: {{ $labels.reason }}'
       expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"delivery_limit|unroutable|cycle|queue_expired"}[5m]))
@@ -591,7 +591,7 @@ spec:
         severity: warning
     - alert: SyblineMessagesDropped
       annotations:
-        runbook_url: https://git.example/sybline/docs/on-call.md#messages-were-deleted
+        runbook_url: https://git.example/sybline/docs/operations/queue-trouble.md#messages-were-deleted
         summary: 'The queue {{ $labels.queue }}{{ with $labels.vhost }} of the virtual host {{ . }}{{ end }} in {{ $labels.namespace
           }}/{{ $labels.sybline_io_cluster }} dropped messages by its TTL or its length limit: {{ $labels.reason }}'
       expr: max by (namespace, sybline_io_cluster, vhost, queue, reason) (increase(sybline_messages_removed_total{reason=~"expired|overflow"}[5m]))
@@ -600,7 +600,7 @@ spec:
         severity: warning
     - alert: SyblineDeadLettersPileUp
       annotations:
-        runbook_url: https://git.example/sybline/docs/jobs.md#failed-jobs
+        runbook_url: https://git.example/sybline/docs/failed-jobs.md#deleting-failed-jobs
         summary: '{{ $labels.namespace }}/{{ $labels.sybline_io_cluster }} keeps more than 100,000 failed jobs, or they take
           a tenth as much as its free disk space: retry or delete them'
       expr: "sum by (namespace, sybline_io_cluster) (\n  max by (namespace, sybline_io_cluster, vhost, queue) (sybline_queue_bytes{queue=~\"\
