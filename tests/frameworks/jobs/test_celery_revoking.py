@@ -109,6 +109,34 @@ async def test_nothing_follows_a_revoked_task_that_runs_on(tmp_path: Path, pool:
     assert sorted(name for (name,) in app.notes("ran")) == ran
 
 
+SEND_WITH_GATES = """
+job("a", "report", "a").delay()
+(job("b", "wait", "b") | job("link")).delay()
+job("c", "fail", "c", link_error=on_error.s()).delay()
+chord([job("d", "wait", "d")], job("body")).delay()
+job("kept", "report", "d").delay()
+"""
+
+
+@pytest.mark.parametrize("backend", ["redis"], indirect=True)
+@pytest.mark.parametrize(("pool", "variant"), [("solo", "USUAL"), ("prefork", "SPAWN"), ("threads", "NO_RESUMING")])
+async def test_cancelled_task_that_no_notice_reaches_stores_no_outcome(tmp_path, monkeypatch, pool, variant, backend):
+    monkeypatch.setenv(variant, "1")
+    async with serving_jobs(tmp_path, "celery_revoking") as (app, broker, _):
+        await app.run(SEND_WITH_GATES)
+        app.start_worker(*WORKER, "-P", pool, "-c", "1")
+        for name in "abcd":
+            await app.wait(lambda name=name: (name,) in app.notes("ran"), f"{name} runs")
+            assert (await broker.cancel_jobs(name)).running == 1
+            if name == "a" and pool != "solo":  # Its progress must not replace what its orphan has stored.
+                await app.run(f"app.AsyncResult('a').get({HANG_S}, propagate=False)")
+            (tmp_path / name).touch()
+        await app.run(f"[app.AsyncResult(each).get({HANG_S}, propagate=False) for each in (*'abcd', 'body', 'kept')]")
+        states = await app.run("print_states('a b c d link body kept')")
+    assert states.split() == ["REVOKED"] * 4 + ["PENDING", "FAILURE", "SUCCESS"]
+    assert (len(app.notes("ran")), app.notes("errback")) == (5, [])
+
+
 async def test_revocation_holds_through_a_failover_and_during_an_alarm(tmp_path: Path) -> None:
     (config := tmp_path / "member.yaml").write_text("limits: {memory_high_mark_bytes: 8GiB}")
     with Cluster(tmp_path / "cluster", amqp=True, settings={"SYBLINE_CONFIG": str(config)}) as cluster:

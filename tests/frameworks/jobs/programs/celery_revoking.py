@@ -10,13 +10,17 @@ import sybline.celery
 plain = Celery(broker=os.environ["BROKER_URL"], set_as_current=False, task_default_queue="jobs")
 app = Celery(broker=os.environ["BROKER_URL"], backend=os.environ.get("RESULTS_URL"), task_default_queue="jobs")
 sybline.celery.setup(app, **({} if "RESULTS_URL" in os.environ else {"results": "1h"}))
+app.conf.worker_cancel_long_running_tasks_on_connection_loss = "NO_RESUMING" in os.environ
+app.conf.worker_pool_start_method = "spawn" if "SPAWN" in os.environ else "fork"
 
 
 @app.task(bind=True)
-def work(self, name, then=""):
+def work(self, name, then="", gate="go-on"):
     note("ran", name)
     if then:
-        wait_for_file("go-on")
+        wait_for_file(gate)
+    if then == "report":
+        self.update_state(state="PROGRESS")
     if then == "retry":
         raise self.retry(countdown=0)
     if then == "fail":
@@ -39,8 +43,8 @@ def on_revoked(request, terminated, signum, **_):
     note("revoked", request.id, *([int(signum)] if terminated else []))
 
 
-def job(name, then="", **options):
-    return work.si(name, then).set(task_id=name, **options)
+def job(name, then="", gate="go-on", **options):
+    return work.si(name, then, gate).set(task_id=name, **options)
 
 
 def print_states(names):

@@ -14,7 +14,7 @@ from redis import Redis
 from redis.connection import AbstractConnection
 
 from sybline.celery.application import chords
-from sybline.celery.application.workers import result_guards
+from sybline.celery.application.workers import cancelled_runs, result_guards
 from sybline.celery.application.workers.consuming import JobConsumer
 from sybline.client.amqp_workers import outages
 from tests.support.celery_apps import new_app
@@ -159,3 +159,17 @@ def test_worker_starts_if_a_tasks_backend_needs_a_request() -> None:
     app.task(new_app, name="own", shared=False, base=base)
     JobConsumer.update_strategies(consumer := Mock(app=app))
     consumer._inherited.update_strategies.assert_called_once()
+
+
+@pytest.mark.parametrize(
+    ("options", "marks", "reads"),
+    [({}, "", 1), ({"ignore_result": True}, "", 0), ({}, cancelled_runs._MARKS_NAME, 0)],
+    ids=["no notice", "no result", "shared marks"],
+)
+def test_task_asks_whether_it_is_cancelled_only_if_it_must_and_keeps_its_result_in_doubt(options, marks, reads):
+    app, task_id = new_app(result_backend="cache+memory://"), uuid()
+    task = app.task(succeed, name="job", shared=False, bind=True, **options)
+    request = {"id": task_id, "properties": {cancelled_runs._PROPERTY: ("jobs", marks)}}
+    with patch.object(app.amqp.sybline_tunnel, "call", side_effect=ConnectionError("down")) as call:
+        build_tracer(task.name, task, app=app)(task_id, (), {}, request)
+    assert (call.call_count, app.AsyncResult(task_id).successful()) == (reads, not options)

@@ -31,7 +31,7 @@ from sybline.celery.application.senders.pipeline import Pipeline, can_pipeline, 
 from sybline.celery.application.senders.results import ResultSending, choose_pool
 from sybline.celery.application.senders.settings import read_setting
 from sybline.celery.application.senders.task_headers import TaskHeaders, resend_headers, resend_number
-from sybline.celery.application.workers.cancelled_runs import is_marked
+from sybline.celery.application.workers.cancelled_runs import ask_unless_noticed, is_marked
 from sybline.celery.application.workers.result_guards import outlast
 from sybline.celery.application.workers.time_limits import note_outcome, stopped_clock
 from sybline.celery.channels import uses_amqp
@@ -139,8 +139,11 @@ def _is_cancelled(app: Any) -> bool:
     """Return whether the running task stays revoked. The cluster's results show that before a notice arrives."""
     backend, request = app.current_worker_task.backend, app.current_worker_task.request
     if "sybline_is_cancelled" not in vars(request):
-        read = chords.is_in_cluster(backend) and partial(backend.is_cancelled, request.id)
-        request.sybline_is_cancelled = is_marked(request, request.id) or (read and outlast(read, request.id))
+        request.sybline_is_cancelled = is_marked(request, request.id) or (
+            outlast(partial(backend.is_cancelled, request.id), request.id)
+            if chords.is_in_cluster(backend)
+            else ask_unless_noticed(app, request)
+        )
     return bool(request.sybline_is_cancelled)
 
 

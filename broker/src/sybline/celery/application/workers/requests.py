@@ -22,7 +22,7 @@ from sybline.amqp_codec.extensions import REDRIVEN_HEADER
 from sybline.amqp_codec.properties import UNIQUE_EXPIRES_HEADER
 from sybline.celery import patches
 from sybline.celery.application.defaults import deletes_failures
-from sybline.celery.application.workers import given_up, result_guards, result_keys, time_limits
+from sybline.celery.application.workers import cancelled_runs, given_up, result_guards, result_keys, time_limits
 from sybline.celery.channels import is_last_attempt, lease_of
 from sybline.celery.exception_chains import chain_of
 from sybline.celery.messages import ETA_HEADER
@@ -94,6 +94,7 @@ class JobRequest(Extension):
         result_keys.note_queue(self, self._job_queue)
         if self._job_queue and self.task.acks_late:
             result_keys.note_key(self, self._job_queue)
+            cancelled_runs.note_marks(self, self._job_queue)
         time_limits.share_clock(self, self.job_consumer.pool)
 
     @property
