@@ -176,15 +176,21 @@ class CancelCall:
     ) -> None:
         """Cancel what the index finds. Once the rows are stored, a further round finds what has come meanwhile."""
         known = 0  # The messages that the previous round has found. They have all left their queues, or are spared.
+        unfound = dict.fromkeys(() if has_rows else digests)
         for _ in range(_ROUNDS_MAX):
             is_last, indexed, present = has_rows, 0, 0
             async for found in self._cancelling.index.find(self._call, digests, _BATCH_JOBS):
                 jobs: list[_Job] = []
                 for name, hits in found.items():
                     jobs += await self._cancelling.read(self._call, name, hits, accepts, _describe(name, hits, job_ids))
-                reply = await self._commit(jobs, () if has_rows else digests)
+                # An id without a job takes a row that cannot be spared, so only the last batch passes those on.
+                count = sum(map(len, found.values()))
+                passed = tuple(unfound) if count < _BATCH_JOBS else ()
+                reply = await self._commit(jobs, passed)
+                for digest in (*passed, *(jobs[number].found.digest for number in reply.numbers)):
+                    unfound.pop(digest, None)
                 has_rows, is_last = True, is_last and len(reply.numbers) == len(jobs)
-                indexed, present = indexed + sum(map(len, found.values())), present + len(jobs)
+                indexed, present = indexed + count, present + len(jobs)
             if is_last and indexed - present <= known:  # Otherwise one has left meanwhile, and may have moved.
                 return
             known = indexed

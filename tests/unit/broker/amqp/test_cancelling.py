@@ -5,6 +5,8 @@ import json
 from sybline.amqp_codec.extensions import CALLS_EXCHANGE, CANCELS_QUEUE, ORPHANS_QUEUE, orphan_arguments
 from sybline.client.job_views.cancelling import build_cancel_requests
 from sybline.jobs.origins import origin_of
+from sybline.service import cancelling
+from sybline.state_machine.results.table import hash_key
 from sybline.v1 import queues_pb2 as pb
 from tests.support.amqp import Amqp, Channel
 from tests.unit.broker.amqp.steps import counts, take, until, with_queue
@@ -61,3 +63,11 @@ async def test_jobs_with_a_stamp_reach_a_polling_worker_in_batches(member: Amqp)
         )
     await until(lambda: not member.api.log.machine.needs_body(0, 1 << 60))
     assert len(ids) == 60
+
+
+async def test_waiting_jobs_beyond_one_batch_take_no_rows_that_cannot_be_spared(member: Amqp, monkeypatch) -> None:
+    monkeypatch.setattr(cancelling, "_BATCH_JOBS", 2)
+    await send(member, 4)
+    assert (await cancel(member, *(ids := ("unknown", *"0123")))).cancelled == 4
+    table = member.api.log.machine._state.cancellations[0]
+    assert [each for each in ids for row in table.find(hash_key(0, each)) if row.is_guard] == ["unknown"]
