@@ -9,6 +9,8 @@ BENCH.backups = tests.bench.frequent_backups
 BENCH.catch-up = tests.bench.catch_up $(if $(GB),--gigabytes $(GB))
 ## replace and cancel among a million jobs, and what a million replacements leave behind; parts: changes replacements
 BENCH.changed-jobs = tests.bench --only $(or $(PARTS),changes replacements)
+## the CPU time for each part of a Celery chord with results in the cluster; N=parts (default: 1,000, and then 10,000)
+BENCH.chord = tests.bench.chord $(N)
 ## function calls, frames and system calls per commit, beside the last release (needs perf); RELEASE=commit
 BENCH.commits = tests.bench.peers.commits $(RELEASE)
 ## the longest pause of a leader while 5,000 TLS clients connect at once, and then vanish; CLIENTS=n
@@ -33,8 +35,8 @@ BENCH.due-schedules = tests.bench.due_schedules $(PARTS)
 BENCH.idle-schedules = tests.bench.idle_schedules $(PARTS)
 ## the CPU time of a job history under Celery, and a search among a million records
 BENCH.job-history = tests.bench.job_history
-## the members' CPU time for a Celery task, beside the last release
-BENCH.task-cost = tests.bench.task_cost
+## the members' CPU time for a Celery task, beside the last release; RELEASE=commit
+BENCH.task-cost = tests.bench.task_cost $(RELEASE)
 ## the memory of a Celery sender during a batch of a million tasks
 BENCH.batch-memory = tests.bench.batch_memory
 ## the memory of a program that lists, counts and deletes a million jobs

@@ -50,6 +50,11 @@ class JobApp:
             command = [PYTHON, "-m", *arguments]
             self._worker = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True, **self._options)
 
+    @property
+    def worker_pid(self) -> int:
+        assert self._worker is not None
+        return self._worker.pid
+
     def signal_worker(self, number: int) -> None:
         assert self._worker is not None
         self._worker.send_signal(number)

@@ -63,19 +63,21 @@ def installed(commit: str = LATEST) -> Release:
 
 
 def _install(commit: str, place: Path) -> None:
-    found = _uv("python", "find", "--system", "--no-project", PYTHON, check=False)
-    if found.returncode != 0:
-        missing(f"the last release runs on Python {PYTHON}: put it in PATH, or run `{UV} python install {PYTHON}`")
     source, programs, python = place / "source", place / "bin", place / "venv" / "bin" / "python"
     source.mkdir(parents=True)
     programs.mkdir()
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True, timeout=INSTALL_S)
     subprocess.run(["tar", "x"], cwd=source, input=archive.stdout, check=True, timeout=INSTALL_S)
+    pinned = source / ".python-version"
+    version = pinned.read_text().strip() if pinned.exists() else PYTHON
+    found = _uv("python", "find", "--system", "--no-project", version, check=False)
+    if found.returncode != 0:
+        missing(f"{commit} runs on Python {version}: put it in PATH, or run `{UV} python install {version}`")
     _uv("venv", "--no-project", "--python", found.stdout.strip(), place / "venv")
-    install = ("pip", "install", "--python", python, "--no-build-isolation")
+    install = ("pip", "install", "--python", python, "--no-build-isolation", "--no-deps")
     for lock in ("build.txt", "dev.txt"):
         _uv(*install, "--require-hashes", "-r", source / "requirements" / lock)
-    _uv(*install, "--no-deps", "--editable", source)
+    _uv(*install, "--editable", source)
     for name, arguments in (("python", ""), ("sybline", "-m sybline ")):
         write_program(programs / name, source, python, arguments)
 

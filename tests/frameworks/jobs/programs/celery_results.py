@@ -50,6 +50,12 @@ def fail_once(value):
 
 
 @app.task
+def count_in_order(values):
+    is_first("body")
+    return len(values) if values == list(range(len(values))) else None
+
+
+@app.task
 def large():
     return "x" * 5_000_000
 
