@@ -110,6 +110,8 @@ async def test_attempts_are_counted_on_after_a_retry(page: Page, api: Api) -> No
     await move_to(page, "/job?name=pay&id=job-0")
     await expect(page.get_by_label("Attempts").locator("td b")).to_have_text(["Attempt 2", "Attempt 1"])
     await expect(page.locator(".whole > .pairs")).to_contain_text("Failed attempts2")
+    await move_to(page, "/queues?name=pay-dlq")
+    await expect(page.locator(".messages tbody tr").first.locator("td").last).to_have_text("2")
 
 
 async def test_user_of_a_deleted_virtual_host_is_told_so(page: Page, api: Api) -> None:

@@ -39,8 +39,7 @@ def read_job_state(message: _Message, content: MessageContent) -> str:
 def count_failed_attempts(message: _Message, content: MessageContent) -> int:
     """Add up the failures that the framework, the source of a dead letter and this queue have counted."""
     info = message.dead_letter_info
-    before = 0 if info is None else info.failures + (info.reason == DISCARDED)
-    return content.retries() + before + message.failures
+    return content.retries() + (0 if info is None else info.failed_attempts) + message.failures
 
 
 def read_time_ms(message: _Message) -> int:

@@ -3,7 +3,7 @@
 Every member applies the same log, so all must interpret each entry alike. The version is a number in the state. It
 starts at FIRST and is raised by a `RaiseVersion` entry, which the leader proposes only once every voter and learner has
 announced support. A new command, field or rule is never used before its version. `docs/internals/state-machine.md`
-lists the commands and stored fields of each version, and explains how to add one.
+explains how to add one.
 """
 
 from collections.abc import Mapping
@@ -155,16 +155,18 @@ LATE_ACKS_OF_DEAD_LETTERS: Final = 12  # A late ack deletes the dead letter that
 HASHED_IDEMPOTENCY_KEYS: Final = 12  # The state has only the hash of a new idempotency key (P-8).
 SECONDS_AFTER_DOWNTIME: Final = 12  # No message shares its second of log time with one from before a downtime (L-10).
 TABLE_SHARES: Final = 12  # Each table that grows with the rate of calls has a share of the memory (Z-9).
-FOLLOW_UPS_EXCEED_LIMITS: Final = 12  # A job's follow-up may enter a full queue that is being consumed (T-17).
+FOLLOW_UPS_EXCEED_LIMITS: Final = 12  # A job's follow-up may enter a full queue that is being consumed (T-18).
 UNROUTABLE_DELAYS: Final = 12  # Except over AMQP, a delayed exchange rejects a message that has no route yet (R-14).
 EXTRA_RUNS: Final = 12  # A periodic job can get an extra run, which has a record of its own (F-25).
 OWN_PASSWORDS: Final = 12  # A user without an owner may change its own password, unless a role denies that (A-1).
 CHANGES_OF_ROLES: Final = 12  # One command assigns and unassigns several roles, or creates a user with them.
+PERSONAL_ROLES: Final = 12  # A new role is created with its assignment, and deleted with its user.
 BATCHED_UNBINDS: Final = 12  # A batch of changes can unbind a queue from a routing key.
 RESULTS: Final = 12  # The cluster keeps the results of jobs (ADR-0081).
-CANCELLED_JOBS: Final = 12  # A cancellation applies to a job's messages, and to its later retries and links (F-26).
+CANCELLED_JOBS: Final = 12  # A cancellation applies to a job's messages, and to its later retries and links (F-27).
 LOG_GAPS: Final = 12  # A recovery marks the gaps in the log, and the replay keeps the messages in doubt (C-12).
 SPLIT_ROUTES_KEEP_KEYS: Final = 12  # A change of options gives no waiting copy the empty routing key (D-12).
+REDRIVEN_FAILURES: Final = 12  # A redriven message remembers its failed attempts, only for listings (D-7).
 
 
 def unsupported_version_message(version: int) -> str:

@@ -42,6 +42,6 @@ def describe_content(
         error=error,
         frames=frames,
         job_state=None if peeked is None else read_job_state(peeked, content),
-        failed_attempts=None if peeked is None else count_failed_attempts(peeked, content),
+        failed_attempts=None if peeked is None else peeked.earlier_failures + count_failed_attempts(peeked, content),
         call=describe_call(content) or None,
     )

@@ -68,7 +68,6 @@ const COLUMNS = {
   Failed: "n wide",
 };
 
-const FAILURES_HINT = "A retry by hand resets the broker's count. The job's page counts all recorded attempts.";
 const JOB_TITLES = { Group: "Tenant", Message: "Call", Failed: "Failures" };
 const JOB_COLUMNS = Object.fromEntries(Object.entries(COLUMNS).map(([key, kind]) => [JOB_TITLES[key] ?? key, kind]));
 
@@ -123,7 +122,7 @@ function messageRows(queue, message, number, box, onChange) {
     h("td.wider.due", moment(message.ready_at_ms) || "–"),
     h("td.n.wider.priority", message.priority ? String(message.priority) : "–"),
     h("td.n", age(Number(message.age_ms) / 1000)),
-    h("td.n.wide", { title: message.job && FAILURES_HINT }, failures ? h("span.warn", String(failures)) : "0"),
+    h("td.n.wide", failures ? h("span.warn", String(failures)) : "0"),
   );
   return [row, full];
 }

@@ -40,6 +40,7 @@ class PeekedMessage(Struct, frozen=True):
     expires_at_ms: int = 0  # The wall time at which it expires, or 0.
     error: str = ""  # The latest error text of a nack or reject.
     leased_ms: int = 0  # The log time at which a leased message was delivered.
+    earlier_failures: int = 0  # Those before its last redrive, which count toward no limit.
 
 
 def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b"") -> Iterator[PeekedMessage]:
@@ -66,6 +67,7 @@ def peek(queue: Queue, calendar: LogTimeConverter, after: int, holder: bytes = b
                 0 if expiry is None else calendar.timer_to_wall(expiry[2]),
                 queue.error_of(key),
                 span.since_ms if state == LEASED else 0,
+                0 if moved is None else queue.moves.earlier_failures_of(key),
             )
 
 

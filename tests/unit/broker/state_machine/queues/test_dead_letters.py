@@ -379,6 +379,20 @@ def test_redrive_resets_the_attempt_count_and_appends_oldest_first(replicas: Rep
     assert replicas.counts("q") == (2, 1, 0), "one failed attempt of two"
 
 
+@pytest.mark.parametrize("through_exchange", [False, True])
+def test_listing_remembers_the_failed_attempts_before_each_redrive(replicas: Replicas, through_exchange: bool) -> None:
+    if through_exchange:
+        replicas.declare("q-dlq")
+    features = QueueFeatures(dead_letter_routing_key="q-dlq") if through_exchange else None
+    replicas.apply(DeclareQueue(replicas.root, "q", "q", 10, 2, not through_exchange, features=features))
+    sent = replicas.publish("q")
+    for earlier in (2, 4):
+        replicas.give_back(replicas.root, "q", replicas.fetch(replicas.root, "q"))
+        replicas.discard(replicas.root, "q", replicas.fetch(replicas.root, "q"))
+        assert replicas.apply(Redrive(replicas.root, "q-dlq", 1, positions=ranges_of(sent))) == Moved(1)
+        assert [(each.failures, each.earlier_failures) for each in replicas.machine.peek("q", 0)] == [(0, earlier)]
+
+
 def test_retried_redrive_moves_no_more_than_the_original_count(replicas: Replicas) -> None:
     replicas.declare("q", retry_limit=1, dead_letter=True)
     replicas.declare("small", size=2)

@@ -95,6 +95,15 @@ def parked_dead_letter_names_its_consumer_and_not_its_worker(log):
     assert log.counts("q") == (0, 0, 1)
 
 
+@before("REDRIVEN_FAILURES")
+def redriven_message_forgets_its_failed_attempts(log):
+    log.queue("q", dlq=True)
+    log.publish("q")
+    log.discard(log.root, "q", log.fetch(log.root, "q"))
+    log.do(c.Redrive(log.root, "q-dlq", 1))
+    assert len(log.ids("q")) == 1
+
+
 @before("FOLLOW_UPS_EXCEED_LIMITS")
 def full_queue_rejects_a_follow_up(log):
     log.queue("q", size=1)

@@ -48,6 +48,11 @@ class DeadLetterInfo(Stored, frozen=True):
         "holder": versions.LATE_ACKS_OF_DEAD_LETTERS,
     }
 
+    @property
+    def failed_attempts(self) -> int:
+        """Return `failures`, and one for a reject, which they omit."""
+        return self.failures + (self.reason == DISCARDED)
+
     def cc_routed_queues_including(self, queue: str) -> tuple[str, ...]:
         """Return `copied_to`, with `queue` prepended if it is missing and the last dead-lettering used CC or BCC."""
         is_new = self.has_copies and queue not in self.copied_to

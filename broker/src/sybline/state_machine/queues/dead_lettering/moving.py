@@ -132,7 +132,7 @@ def _route_dead_letter(
     if plan.waits_for or any(each.next_key(state.first_free_key) is None for each in plan.takers):
         return False
     steps, (_, routing_key) = dead_letter_routes.routing_cost(state, queue, key), dead_letter_info.route or ("", "")
-    position = queue.moves.body_position(key)
+    position, failures = queue.moves.body_position(key), queue.moves.earlier_failures_of(key)
     # Its queue has changed its options since the route was split. The targets read its own key from the log (D-12).
     is_unread = dead_letter_info.route is None and _keeps_unread_keys(state)
     marks = queue.attributes_of(key)._replace(
@@ -161,7 +161,7 @@ def _route_dead_letter(
                 _count_as_publish(state, target, position, kept)
             if is_unread and target.options.keeps_routing_keys:
                 target.keys_kept_from = max(target.keys_kept_from, position + 1)
-            append_moved_message(state, target, position, size_bytes, kept, info, arrivals)
+            append_moved_message(state, target, position, size_bytes, kept, info, arrivals, failures)
     plan.count_misses()
     return True
 
@@ -210,7 +210,10 @@ def move_to_target(
         return False
     marks = source.attributes_of(key)
     arrivals = side_tables.copy_rows(source, key, key + 1, "redrive" if dead_letter_info is None else "dead_letter")
-    append_moved_message(state, target, position, size_bytes, marks, dead_letter_info, arrivals)
+    failures = source.moves.earlier_failures_of(key)
+    if is_redrive and state.version >= versions.REDRIVEN_FAILURES and (record := source.moves.get(key)):
+        failures += record.dead_letter_info.failed_attempts if record.dead_letter_info else 0
+    append_moved_message(state, target, position, size_bytes, marks, dead_letter_info, arrivals, failures)
     if is_redrive and target.options.keeps_routing_keys:  # Its dead-letter queue has not kept the key.
         target.keys_kept_from = max(target.keys_kept_from, position + 1)
     return True
@@ -224,6 +227,7 @@ def append_moved_message(
     marks: MessageAttributes,
     dead_letter_info: DeadLetterInfo | None,
     arrivals: Iterable[side_tables.Arrival] = (),
+    earlier_failures: int = 0,
 ) -> None:
     """Append a message whose body is already in the log to a queue that has room for it. It is never a duplicate."""
     target.counters.moved_in += 1
@@ -234,7 +238,8 @@ def append_moved_message(
     key = target.next_key(state.first_free_key)
     assert key is not None
     # The record comes first, because a full target may drop this very message, and then removes its record too.
-    target.moves.add(key, position, dead_letter_info, is_copy=target.holds_position(position))
+    is_copy = target.holds_position(position)
+    target.moves.add(key, position, dead_letter_info, is_copy=is_copy, earlier_failures=earlier_failures)
     if dead_letter_info is not None:
         orphans.note_arrival(state, dead_letter_info.queue, position, target, key)
     for arrive in arrivals:

@@ -18,12 +18,13 @@ from sybline.state_machine.checkpoints.pages import Capture, Paged, PageReader
 from sybline.state_machine.checkpoints.rows import Window, select_digest_window
 from sybline.state_machine.queues.dead_lettering.deaths import DeadLetterInfo
 from sybline.state_machine.queues.structures.sorted_pairs import SortedPairs
-from sybline.state_machine.versions import Stored, without_trailing_defaults
+from sybline.state_machine.versions import REDRIVEN_FAILURES, Stored, without_trailing_defaults
 from sybline.util.binary import KEYS, column_bytes, column_from_bytes
 
 CHUNK_RECORDS: Final = 1024
 COPY: Final = 1 << 62  # Above every position.
 _INFO_NUMBERS: Final = "H"  # Two bytes per number.
+_FAILURES_MAX: Final = 0xFFFF  # Their column has two bytes too.
 _SPARE_INFO: Final = 32  # Unreferenced metadata is compacted only beyond this many entries.
 _NOWHERE: Final = 1 << 64  # subtracted from a number to make a key that no message has
 
@@ -57,7 +58,8 @@ class MovesPage(Stored, frozen=True):
     numbers: bytes
     dead_letter_info: list[DeadLetterInfo]
     copies: tuple[tuple[int, int], ...] = ()  # The key of each copy, and the position of its body.
-    fields_since: ClassVar = {"copies": 3}
+    earlier_failures: bytes = b""  # It is empty if all are 0.
+    fields_since: ClassVar = {"copies": 3, "earlier_failures": REDRIVEN_FAILURES}
 
 
 _encoder = msgpack.Encoder()
@@ -67,18 +69,19 @@ _decoder = msgpack.Decoder(MovesPage)
 class _MoveChunk(Paged):
     """Up to CHUNK_RECORDS records in key order."""
 
-    __slots__ = ("copies", "dead_letter_info", "keys", "numbers", "positions")
+    __slots__ = ("copies", "dead_letter_info", "earlier_failures", "keys", "numbers", "positions")
 
     def __init__(self) -> None:
         super().__init__()
         self.keys = array(KEYS)
         self.positions = array(KEYS)
         self.numbers = array(_INFO_NUMBERS)  # index `dead_letter_info`
+        self.earlier_failures = array(_INFO_NUMBERS)  # The failed attempts before the last redrive.
         # Consecutive messages with equal metadata share one entry.
         self.dead_letter_info: list[DeadLetterInfo | None] = [None]
         self.copies: dict[int, int] = {}  # See `MovesPage`. In `positions`, a copy has its id.
 
-    def append(self, key: int, position: int, dead_letter_info: DeadLetterInfo | None) -> None:
+    def append(self, key: int, position: int, dead_letter_info: DeadLetterInfo | None, earlier_failures: int) -> None:
         """Add a record at the end."""
         number = 0
         if dead_letter_info is not None:
@@ -88,6 +91,7 @@ class _MoveChunk(Paged):
         self.keys.append(key)
         self.positions.append(position)
         self.numbers.append(number)
+        self.earlier_failures.append(min(earlier_failures, _FAILURES_MAX))
 
     def find(self, key: int) -> int:
         """Return the index of a key, or -1 if it has no record."""
@@ -96,7 +100,7 @@ class _MoveChunk(Paged):
 
     def delete(self, places: slice) -> None:
         """Remove records."""
-        del self.keys[places], self.positions[places], self.numbers[places]
+        del self.keys[places], self.positions[places], self.numbers[places], self.earlier_failures[places]
         if len(self.dead_letter_info) > 2 * len(self.keys) + _SPARE_INFO:
             self._compact_info()
 
@@ -114,6 +118,8 @@ class _MoveChunk(Paged):
             dead_letter_info
         )  # Earlier releases dump the same bytes.
         record = MoveRecord(self.positions[at], stored)
+        if self.earlier_failures[at]:
+            return key, record, self.copies.get(key), self.earlier_failures[at]
         return (key, record, self.copies[key]) if key in self.copies else (key, record)
 
     def encode(self, capture: Capture) -> bytes:
@@ -123,6 +129,7 @@ class _MoveChunk(Paged):
             column_bytes(self.numbers),
             [],
             tuple(self.copies.items()),
+            column_bytes(self.earlier_failures) if any(self.earlier_failures) else b"",
         )
         dead_letter_info: Any = [
             without_trailing_defaults(dead_letter_info)
@@ -139,6 +146,7 @@ class _MoveChunk(Paged):
         chunk.keys = column_from_bytes(KEYS, stored.keys)
         chunk.positions = column_from_bytes(KEYS, stored.positions)
         chunk.numbers = column_from_bytes(_INFO_NUMBERS, stored.numbers)
+        chunk.earlier_failures = column_from_bytes(_INFO_NUMBERS, stored.earlier_failures or bytes(len(stored.numbers)))
         chunk.dead_letter_info += stored.dead_letter_info
         chunk.copies = dict(stored.copies)
         return chunk
@@ -167,14 +175,22 @@ class MoveRecords:
         for chunk in self._chunks:
             yield from chunk.keys
 
-    def add(self, key: int, position: int, dead_letter_info: DeadLetterInfo | None, *, is_copy: bool = False) -> None:
+    def add(
+        self,
+        key: int,
+        position: int,
+        dead_letter_info: DeadLetterInfo | None,
+        *,
+        is_copy: bool = False,
+        earlier_failures: int = 0,
+    ) -> None:
         """Record a message that is moved into this queue. `key` must be above all existing keys."""
         chunk = self._open_chunk(key)
         if is_copy:
             chunk.copies[key] = position
             self._adjust_copy_count(position, 1)
             position = key | COPY
-        chunk.append(key, position, dead_letter_info)
+        chunk.append(key, position, dead_letter_info, earlier_failures)
         self._keys_by_position.add(position, key)
         self._records += 1
         self.dead_letters += dead_letter_info is not None
@@ -188,6 +204,7 @@ class MoveRecords:
             chunk.keys.extend(range(key + done, key + done + len(here)))
             chunk.positions.extend(here)
             chunk.numbers.extend([0] * len(here))
+            chunk.earlier_failures.extend([0] * len(here))
             done += len(here)
         for each, position in enumerate(positions, key):
             index(position, each)
@@ -259,14 +276,14 @@ class MoveRecords:
         if not self._records:
             return
         records = [
-            (key, self.body_position(key), origin)
+            (key, self.body_position(key), origin, self.earlier_failures_of(key))
             for start, count in kept
             for key in range(start, start + count)
             if (origin := self.get(key)) is not None
         ]
         self.clear()
-        for key, position, origin in records:
-            self.add(key, position, origin.dead_letter_info, is_copy=origin.position >= COPY)
+        for key, position, origin, failures in records:
+            self.add(key, position, origin.dead_letter_info, is_copy=origin.position >= COPY, earlier_failures=failures)
 
     def get(self, key: int) -> MoveRecord | None:
         """Return the record of a key, or None if the message was published to this queue."""
@@ -275,6 +292,11 @@ class MoveRecords:
             return None
         chunk = self._chunks[number]
         return MoveRecord(chunk.positions[at], chunk.dead_letter_info[chunk.numbers[at]])
+
+    def earlier_failures_of(self, key: int) -> int:
+        """Return the failed attempts of a message before its last redrive."""
+        number, at = self._find(key)
+        return 0 if at < 0 else self._chunks[number].earlier_failures[at]
 
     def dead_letter_info_of(self, position: int) -> DeadLetterInfo | None:
         """Return the dead-letter metadata of the message at this position, or None if it has none."""
