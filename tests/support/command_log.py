@@ -82,6 +82,7 @@ from sybline.state_machine.commands import (
     MergeJobRuns,
     Nack,
     NackWithError,
+    NewRole,
     OpenIdentitySession,
     OpenReader,
     OpenSession,
@@ -738,7 +739,14 @@ class CommandLog:
         permissions = (Permission("GetMessages", ("*",), ("a", "b-*")), Permission("CreateQueue", ("*",), ()))
         if self._machine.version >= versions.CHANGES_OF_ROLES and rng.random() < 0.1:
             if (other := rng.choice(ROLES)) == role:
-                return CreateUser(caller, user, PASSWORD, roles=(role,))
+                new = NewRole(f"user.{user}", "{}", permissions)
+                return rng.choice(
+                    (
+                        CreateUser(caller, user, PASSWORD, roles=(role, new.name), new_role=new),
+                        AssignRole(caller, user, new.name, new),
+                        DeleteUser(caller, user, with_personal_roles=True),
+                    )
+                )
             return ChangeRoles(caller, user, (role,), (other,))
         return rng.choice(
             (

@@ -38,6 +38,7 @@ from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named
 from sybline.state_machine.commands import (
     ChangePassword,
     CreateRole,
+    NewRole,
     PasswordHash,
 )
 from sybline.state_machine.permissions.actions import Action
@@ -59,7 +60,9 @@ class AccountMethods:
         self._changes = AccountOperations(gate)
 
     # --- users ---
-    async def create_user(self, call: Call, request: mq_pb2.UserCreds, roles: tuple[str, ...] = ()) -> bytes:
+    async def create_user(
+        self, call: Call, request: mq_pb2.UserCreds, roles: tuple[str, ...] = (), new_role: NewRole | None = None
+    ) -> bytes:
         """Create a user. A retry by the same caller with the same password succeeds (G-4)."""
         check_new_user(request)
         await self._gate.authorize(call, Action.CREATE_USER)
@@ -67,7 +70,9 @@ class AccountMethods:
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             password, epoch = await self._hash_new_user_password(call, request)
             try:
-                await self._changes.create_user(call, request.username, password, same_as_epoch=epoch, roles=roles)
+                await self._changes.create_user(
+                    call, request.username, password, same_as_epoch=epoch, roles=roles, new_role=new_role
+                )
             except CallError as error:
                 if error.reason != Reason.USER_EXISTS.name or self._is_user_unchanged(request.username, epoch):
                     raise
@@ -88,7 +93,9 @@ class AccountMethods:
             raise user_exists_error()
         return credential.password, credential.epoch
 
-    async def create_user_from_hash(self, call: Call, username: str, text: str, roles: tuple[str, ...] = ()) -> bytes:
+    async def create_user_from_hash(
+        self, call: Call, username: str, text: str, roles: tuple[str, ...] = (), new_role: NewRole | None = None
+    ) -> bytes:
         """Create a user from a hash that another cluster exported. Retries are handled as in `create_user`."""
         check_user_name(username)
         try:
@@ -101,7 +108,7 @@ class AccountMethods:
         await self._gate.catch_up(call)
         existing = self._credentials.credential_of(username)
         epoch = existing.epoch if existing is not None and existing.password == password else 0
-        await self._changes.create_user(call, username, password, same_as_epoch=epoch, roles=roles)
+        await self._changes.create_user(call, username, password, same_as_epoch=epoch, roles=roles, new_role=new_role)
         return OK_STATUS
 
     def pepper_ids(self) -> list[str]:
@@ -200,10 +207,12 @@ class AccountMethods:
             log.warning("role_entries_merged", role=document.name, in_force=in_force)
         return OK_STATUS
 
-    async def assign_role(self, call: Call, request: mq_pb2.AssignRoleRequest) -> bytes:
+    async def assign_role(
+        self, call: Call, request: mq_pb2.AssignRoleRequest, new_role: NewRole | None = None
+    ) -> bytes:
         """Assign a role to a user."""
         check_role_assignment(request, method="AssignRole")
-        await self._changes.assign_role(call, request.username, request.role)
+        await self._changes.assign_role(call, request.username, request.role, new_role)
         return OK_STATUS
 
     async def unassign_role(self, call: Call, request: mq_pb2.UnassignRoleRequest) -> bytes:

@@ -7,8 +7,11 @@ from difflib import get_close_matches
 from itertools import count
 from typing import Any, Final
 
+import grpc
+
+from sybline.client.errors import read_reason
 from sybline.client.listing import Calling, list_all
-from sybline.conventions.role_names import per_user_role_name
+from sybline.conventions.role_names import is_personal_role, per_user_role_name
 from sybline.conventions.user_grants import expand_grants
 from sybline.state_machine.permissions.actions import IMPERSONATOR, MANAGEMENT_TAGS, Action
 from sybline.v1 import accounts_pb2 as pb
@@ -20,7 +23,7 @@ _TYPO_SIMILARITY: Final = 0.8
 
 @dataclass(frozen=True, slots=True)
 class UserChanges:
-    """Changes users in one virtual host. A step that fails undoes those before it."""
+    """Changes users in one virtual host. From state version 12 on, each change is one entry of the log."""
 
     call: Calling
     vhost: str  # That of `call`. It may be empty for the default one.
@@ -36,23 +39,28 @@ class UserChanges:
             raise self.refusal(f"user {request.username} exists; `sybline users allow` adds permissions")
         role = await self._choose_role(pb.User(name=request.username), grants)
         request.roles.append(role.name)
-        await self._put_role_for("Accounts.CreateUser", request, role)
+        await self._assign_new_role("Accounts.CreateUser", request, role)
         return list(request.roles)
 
     async def allow(self, name: str, grants: Mapping[str, Any]) -> str:
         """Add grants to a user's personal role, and return the name of that role."""
         user = await self._find_user(name) or pb.User(name=name)  # Members report a missing one.
         role = await self._choose_role(user, grants)
-        await self._put_role_for("Accounts.AssignRole", pb.AssignRoleRequest(username=name, role=role.name), role)
+        if role.users:
+            await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights))
+        else:
+            await self._assign_new_role(
+                "Accounts.AssignRole", pb.AssignRoleRequest(username=name, role=role.name), role
+            )
         return role.name
 
     async def delete(self, name: str) -> str:
         """Delete a user, and its personal roles unless others have them. Return a remark if these may remain."""
-        await self.call("Accounts.DeleteUser", pb.DeleteUserRequest(username=name))
+        await self.call("Accounts.DeleteUser", pb.DeleteUserRequest(username=name, with_personal_roles=True))
         own = per_user_role_name(name)
-        try:
+        try:  # Members leave these roles until an upgrade has ended.
             for role in await self._list_roles(own):
-                if not role.users and role.name.partition("/")[0] == own:
+                if not role.users and is_personal_role(role.name, name):
                     await self.call("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
         except self.failure:
             return f", but its roles may remain: look for {own} in the list of roles"
@@ -106,11 +114,23 @@ class UserChanges:
         rights.setdefault(Action.CHANGE_PASSWORD, pb.Right(action=Action.CHANGE_PASSWORD, allow=["*"]))
         return pb.Role(name=role.name, rights=rights.values(), users=role.users)
 
-    async def _put_role_for(self, method: str, request: Any, role: pb.Role) -> None:
-        """Store a role. If it is new, make the call that assigns it, and delete it again if that fails."""
-        await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights))
-        if role.users:
+    async def _assign_new_role(self, method: str, request: Any, role: pb.Role) -> None:
+        """Make the call that creates and assigns a role.
+
+        Until an upgrade has ended, members miss that role. It is then stored first, and deleted if the call fails.
+        """
+        request.new_role.MergeFrom(pb.NewRole(name=role.name, rights=role.rights))
+        try:
+            await self.call(method, request)
+        except self.failure as error:
+            reason = read_reason(error) if isinstance(error, grpc.aio.AioRpcError) else getattr(error, "reason", "")
+            if reason != "ROLE_NOT_FOUND":
+                raise
+            if {*getattr(request, "roles", ())} - {role.name, *(each.name for each in await self._list_roles(""))}:
+                raise  # Another role is mistyped.
+        else:
             return
+        await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights))
         try:
             await self.call(method, request)
         except self.failure:

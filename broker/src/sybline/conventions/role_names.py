@@ -11,3 +11,8 @@ def per_user_role_name(username: str, vhost: str = "") -> str:
     `vhost` is empty for the default one. A user name has no `/`, so two users never share a role.
     """
     return f"user.{username}/{vhost}" if vhost else f"user.{username}"
+
+
+def is_personal_role(role: str, username: str) -> bool:
+    """Return whether a role is named after a user, in any virtual host."""
+    return role.partition("/")[0] == per_user_role_name(username)

@@ -16,7 +16,7 @@ from sybline.service.validation import (
 from sybline.state_machine import commands
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named_topology_permissions
-from sybline.state_machine.commands import PasswordHash, Permission
+from sybline.state_machine.commands import NewRole, PasswordHash, Permission
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import AnyReply, Moved, Reason, Rejected
 from sybline.util.text import cut_to_bytes
@@ -43,7 +43,14 @@ class AccountOperations:
 
     # --- users ---
     async def create_user(
-        self, call: Call, name: str, password: PasswordHash, *, same_as_epoch: int = 0, roles: tuple[str, ...] = ()
+        self,
+        call: Call,
+        name: str,
+        password: PasswordHash,
+        *,
+        same_as_epoch: int = 0,
+        roles: tuple[str, ...] = (),
+        new_role: NewRole | None = None,
     ) -> None:
         """Create a user.
 
@@ -52,13 +59,13 @@ class AccountOperations:
         """
         check_user_name(name)
         await self._gate.authorize(call, Action.CREATE_USER)
-        await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch, roles))
+        await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch, roles, new_role))
 
-    async def delete_user(self, call: Call, name: str) -> None:
+    async def delete_user(self, call: Call, name: str, *, with_personal_roles: bool = False) -> None:
         """Delete a user with its sessions and permissions (U-3)."""
         check_user_name(name)
         await self._gate.authorize(call, Action.DELETE_USER)
-        await self._gate.execute(call, commands.DeleteUser(call.caller, name))
+        await self._gate.execute(call, commands.DeleteUser(call.caller, name, with_personal_roles))
 
     async def set_password(
         self, call: Call, name: str, password: PasswordHash, *, keeps_sessions: bool = False
@@ -111,9 +118,9 @@ class AccountOperations:
         await self._gate.authorize(call, Action.DELETE_ROLE)
         await self._gate.execute(call, commands.DeleteRole(call.caller, name))
 
-    async def assign_role(self, call: Call, user: str, role: str) -> None:
+    async def assign_role(self, call: Call, user: str, role: str, new_role: NewRole | None = None) -> None:
         """Assign a role in the caller's virtual host."""
-        await self.change_user(call, commands.AssignRole(call.caller, user, role), Action.ASSIGN_ROLE)
+        await self.change_user(call, commands.AssignRole(call.caller, user, role, new_role), Action.ASSIGN_ROLE)
 
     async def unassign_role(self, call: Call, user: str, role: str) -> None:
         """Unassign a role in the caller's virtual host."""

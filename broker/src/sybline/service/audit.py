@@ -95,6 +95,7 @@ _LOGGED_FIELDS: Final = (
     "values",
     "reset",
     "roles",
+    "with_personal_roles",
     "assign",
     "unassign",
     "expected_owner",
@@ -147,6 +148,8 @@ def audit_change(
         changed["permissions"] = command.expressions and structs.asdict(command.expressions)
     if isinstance(command, commands.ChangeSchedule):
         changed["change"] = command.change
+    if new_role := getattr(command, "new_role", None):
+        changed["new_role"] = new_role.name
     if identities := getattr(command, "identities", ()):
         changed["identities"] = list(map(structs.asdict, identities))
     outcome = {"refused": reply.reason.value} if isinstance(reply, Rejected) else {}

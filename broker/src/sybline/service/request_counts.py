@@ -28,6 +28,8 @@ _LONGER_LISTS: Final = {
         (
             "rights.allow",
             "rights.deny",
+            "new_role.rights.allow",
+            "new_role.rights.deny",
             "changes.update_queue.explicit",
             "changes.set_queue_access.access.producers",
             "changes.set_queue_access.access.consumers",

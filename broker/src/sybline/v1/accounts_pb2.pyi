@@ -263,40 +263,54 @@ class ListUsersResponse(_message.Message):
     def __init__(self, users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ..., pepper_ids: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateUserRequest(_message.Message):
-    __slots__ = ("username", "password", "roles", "password_hash", "without_password")
+    __slots__ = ("username", "password", "roles", "password_hash", "without_password", "new_role")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_HASH_FIELD_NUMBER: _ClassVar[int]
     WITHOUT_PASSWORD_FIELD_NUMBER: _ClassVar[int]
+    NEW_ROLE_FIELD_NUMBER: _ClassVar[int]
     username: str
     password: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     password_hash: str
     without_password: bool
-    def __init__(self, username: _Optional[str] = ..., password: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., password_hash: _Optional[str] = ..., without_password: _Optional[bool] = ...) -> None: ...
+    new_role: NewRole
+    def __init__(self, username: _Optional[str] = ..., password: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., password_hash: _Optional[str] = ..., without_password: _Optional[bool] = ..., new_role: _Optional[_Union[NewRole, _Mapping]] = ...) -> None: ...
+
+class NewRole(_message.Message):
+    __slots__ = ("name", "rights")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    RIGHTS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    rights: _containers.RepeatedCompositeFieldContainer[Right]
+    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ...) -> None: ...
 
 class CreateUserResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class DeleteUserRequest(_message.Message):
-    __slots__ = ("username",)
+    __slots__ = ("username", "with_personal_roles")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
+    WITH_PERSONAL_ROLES_FIELD_NUMBER: _ClassVar[int]
     username: str
-    def __init__(self, username: _Optional[str] = ...) -> None: ...
+    with_personal_roles: bool
+    def __init__(self, username: _Optional[str] = ..., with_personal_roles: _Optional[bool] = ...) -> None: ...
 
 class DeleteUserResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class AssignRoleRequest(_message.Message):
-    __slots__ = ("username", "role")
+    __slots__ = ("username", "role", "new_role")
     USERNAME_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
+    NEW_ROLE_FIELD_NUMBER: _ClassVar[int]
     username: str
     role: str
-    def __init__(self, username: _Optional[str] = ..., role: _Optional[str] = ...) -> None: ...
+    new_role: NewRole
+    def __init__(self, username: _Optional[str] = ..., role: _Optional[str] = ..., new_role: _Optional[_Union[NewRole, _Mapping]] = ...) -> None: ...
 
 class AssignRoleResponse(_message.Message):
     __slots__ = ()

@@ -3,9 +3,18 @@
 import pytest
 
 from sybline.state_machine import commands as c
+from sybline.state_machine import versions
 from sybline.state_machine.permissions.questions import AccessQuery
+from tests.support.api_server import serving_api
 
 READ_ALL = (c.Permission("GetMessages", ("*",), ()),)
+AT_BOTH_VERSIONS = pytest.mark.parametrize("api", [versions.FLOOR, versions.KNOWN], indirect=True)
+
+
+@pytest.fixture
+async def api(request):
+    async with serving_api(version=getattr(request, "param", versions.KNOWN)) as started:
+        yield started
 
 
 @pytest.mark.parametrize("holders", [(), ("eve/shop",), ("eve/shop", "eve/"), ("bob/",), ("bob/", "eve/")])
@@ -29,6 +38,30 @@ async def test_allow_neither_assigns_nor_changes_a_role_that_is_not_only_the_use
     assert [each for each in machine.role_names() if "eve" in each] == ["user.eve"] * ("bob/" in holders)
 
 
-async def test_grant_for_a_missing_user_leaves_no_role(api, typed):
-    assert (await typed("users allow nobody --producer a"))[0] == 1
+@AT_BOTH_VERSIONS
+@pytest.mark.parametrize("change", ["allow nobody", "create nobody --without-password --role mistyped"])
+async def test_failed_change_leaves_no_role(api, typed, change):
+    assert (await typed(f"users {change} --producer a"))[0] == 1
     assert "user.nobody" not in api.log.machine.role_names()
+
+
+@AT_BOTH_VERSIONS
+async def test_personal_roles_come_and_go_in_the_entry_of_their_user_once_the_upgrade_has_ended(
+    api, typed, monkeypatch
+):
+    machine, apply, unused = api.log.machine, type(api.log.machine).apply, set()
+
+    def apply_and_look(self, *arguments):  # A crash can come after any entry.
+        reply = apply(self, *arguments)
+        unused.update(each.name for each in self.roles() if not each.is_built_in and not each.users)
+        return reply
+
+    monkeypatch.setattr(type(machine), "apply", apply_and_look)
+    await typed("vhosts create shop")
+    assert await typed("users create eve --without-password --producer a") == (0, "user eve has the roles user.eve")
+    assert (await typed("users allow eve --consumer q --vhost shop"))[0] == 0
+    assert machine.vhost(0).may("eve", AccessQuery("SubmitMessage", "a"))
+    assert machine.vhost(1).may("eve", AccessQuery("GetMessages", "q"))
+    assert await typed("users delete eve --yes") == (0, "user eve is deleted")
+    assert not [each for each in machine.role_names() if "eve" in each]
+    assert unused == ({"user.eve", "user.eve/shop"} if machine.version < versions.PERSONAL_ROLES else set())

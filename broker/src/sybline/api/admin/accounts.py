@@ -31,7 +31,7 @@ from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
 from sybline.state_machine.accounts.listing import ListedConnection, ListedSession, ListedUser
 from sybline.state_machine.accounts.outside import is_external
 from sybline.state_machine.accounts.roles import ROOT
-from sybline.state_machine.commands import ChangeRoles, Permission, RenewSession
+from sybline.state_machine.commands import ChangeRoles, NewRole, Permission, RenewSession
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.permissions.messages import PerformAction
 from sybline.state_machine.permissions.privileges import ACT_AS_ROOT, SEE_CLIENTS
@@ -195,46 +195,63 @@ class AccountAdministration:
         Until an upgrade has ended, that takes several commands. So the roles are validated first, and a retry assigns
         any that are still missing.
         """
+        new_role = self._read_new_role(request, request.roles)
         if request.roles:
             await self._gate.authorize(call, Action.CREATE_USER)
             await self._gate.authorize(call, Action.ASSIGN_ROLE)
             await self._gate.catch_up(call)
             known = self._machine().role_names()
             for role in request.roles:
-                if role not in known:
+                if role not in known and not (new_role and new_role.name == role):
                     raise rejection_error(Rejected(Reason.ROLE_NOT_FOUND, role))
             if ROOT in request.roles and self._machine().decide(call.caller, ACT_AS_ROOT):
                 raise rejection_error(forbidden(Action.ASSIGN_ROLE, ROOT))
         roles = tuple(dict.fromkeys(request.roles)) if self._machine().version >= versions.CHANGES_OF_ROLES else ()
-        await self._create_user(call, request, roles)
+        await self._create_user(call, request, roles, new_role)
         user = self._machine().vhost(call.caller.vhost).user(request.username)
         for role in (each for each in request.roles if user is None or each not in user.roles):
             await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=role))
         return b""
 
-    async def _create_user(self, call: Call, request: pb.CreateUserRequest, roles: tuple[str, ...]) -> None:
+    def _read_new_role(
+        self, request: pb.CreateUserRequest | pb.AssignRoleRequest, roles: Sequence[str]
+    ) -> NewRole | None:
+        """Until an upgrade has ended, this ignores the role as older members do, so clients need only one fallback."""
+        if not request.HasField("new_role") or self._machine().version < versions.PERSONAL_ROLES:
+            return None
+        if request.new_role.name not in roles:
+            raise invalid("new_role", "new_role must be a role that this call assigns")
+        raw, document = parse_role_permissions(request.new_role.name, request.new_role.rights)
+        return NewRole(document.name, raw, document.permissions)
+
+    async def _create_user(
+        self, call: Call, request: pb.CreateUserRequest, roles: tuple[str, ...], new_role: NewRole | None
+    ) -> None:
+        password_hash = request.password_hash
         if request.without_password:
             if request.password or request.password_hash:
                 raise invalid(
                     "without_password", "without_password cannot be combined with a password or a password hash"
                 )
-            await self._accounts.create_user_from_hash(call, request.username, write_password_hash(NO_PASSWORD), roles)
-        elif not request.password_hash:
+            password_hash = write_password_hash(NO_PASSWORD)
+        if not password_hash:
             user = mq_pb2.UserCreds(username=request.username, password=request.password)
-            await self._accounts.create_user(call, user, roles)
+            await self._accounts.create_user(call, user, roles, new_role)
         elif request.password:
             raise invalid("password_hash", "set either password or password_hash, not both")
         else:
-            await self._accounts.create_user_from_hash(call, request.username, request.password_hash, roles)
+            await self._accounts.create_user_from_hash(call, request.username, password_hash, roles, new_role)
 
     async def delete_user(self, call: Call, request: pb.DeleteUserRequest) -> bytes:
         """Delete a user."""
-        await self._accounts.delete_user(call, mq_pb2.UserInformation(username=request.username))
+        with_roles = request.with_personal_roles and self._machine().version >= versions.PERSONAL_ROLES
+        await self._changes.delete_user(call, request.username, with_personal_roles=with_roles)
         return b""
 
     async def assign_role(self, call: Call, request: pb.AssignRoleRequest) -> bytes:
         """Assign a role to a user."""
-        await self._accounts.assign_role(call, mq_pb2.AssignRoleRequest(username=request.username, role=request.role))
+        assignment = mq_pb2.AssignRoleRequest(username=request.username, role=request.role)
+        await self._accounts.assign_role(call, assignment, self._read_new_role(request, [request.role]))
         return b""
 
     async def unassign_role(self, call: Call, request: pb.UnassignRoleRequest) -> bytes:

@@ -5,7 +5,7 @@ in this order: session, permission, retry detection, existence of the target, st
 """
 
 from sybline import limits
-from sybline.conventions.role_names import ROLE_PREFIX
+from sybline.conventions.role_names import ROLE_PREFIX, is_personal_role
 from sybline.state_machine import versions
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
@@ -37,6 +37,7 @@ from sybline.state_machine.state import State
 from sybline.state_machine.vhosts.names import principal_of
 
 _ALREADY = Done(changed=False)
+_PERSONAL_ROLES_MAX = 20  # That are deleted with their user. Each needs a look at all access lists.
 # Setting another user's password grants that user's roles. So it requires the permissions needed to delete the user,
 # recreate it and assign its roles.
 SET_PASSWORD_NEEDS = (Action.CREATE_USER, Action.DELETE_USER, Action.ASSIGN_ROLE)
@@ -76,13 +77,13 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
         return Rejected(Reason.USER_EXISTS, command.username)
     if len(state.accounts) >= limits.USERS_MAX:
         return Rejected(Reason.LIMIT, "users", (limits.USERS_MAX,))
-    if isinstance(first_roles := _find_first_roles(state, command), Rejected):
+    if isinstance(first_roles := _find_first_roles(state, meta, command), Rejected):
         return first_roles
 
     def change() -> AnyReply:
         user = state.accounts.add_user(command.username, command.password, meta.index, state.version)
         for role in first_roles:
-            state.accounts.assign_role(user, role, command.caller.vhost)
+            _assign_role(state, user, role, command.caller.vhost)
         # An earlier user of this name may still have external sessions.
         if state.version >= versions.EXTERNAL_SESSIONS:
             state.outside.revoke_user_sessions(command.username, state.now_ms)
@@ -92,14 +93,14 @@ def decide_create_user(state: State, meta: Meta, command: CreateUser) -> Decisio
     return change
 
 
-def _find_first_roles(state: State, command: CreateUser) -> list[Role] | Rejected:
+def _find_first_roles(state: State, meta: Meta, command: CreateUser) -> list[Role] | Rejected:
     found = []
     for name in dict.fromkeys(command.roles):
         assignment = AssignRole(command.caller, command.username, name)
         if (rejected := _authorise_assignment(state, assignment, Action.ASSIGN_ROLE)) is not None:
             return rejected
-        if (role := state.accounts.role(name)) is None:
-            return Rejected(Reason.ROLE_NOT_FOUND, name)
+        if isinstance(role := _find_or_build_role(state, meta, command, name), Rejected):
+            return role
         found.append(role)
     if len(found) > limits.ROLES_PER_USER_MAX:
         return Rejected(Reason.LIMIT, "roles of a user", (limits.ROLES_PER_USER_MAX,))
@@ -123,6 +124,7 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
         return Rejected(Reason.LAST_USER)
     if state.accounts.is_last_root(user):
         return Rejected(Reason.LAST_ROOT)
+    takes_roles = command.with_personal_roles and authorise(state, command.caller, Action.DELETE_ROLE, ()) is None
 
     def change() -> AnyReply:
         login.end_user_sessions(state, user.name, login.EndReason.USER_DELETED)
@@ -133,6 +135,10 @@ def decide_delete_user(state: State, meta: Meta, command: DeleteUser) -> Decisio
             state.idempotency.forget_user(user.name)
             state.producers.forget_user(user.name)
         remove_from_access_lists(state, user.name)
+        known = state.accounts.roles_by_name if takes_roles else {}
+        unused = sorted(name for name in known if is_personal_role(name, user.name) and not known[name].user_count)
+        for name in unused[:_PERSONAL_ROLES_MAX]:
+            remove_role(state, known[name])
         _record_operation(state, command.caller, operation)
         return Done()
 
@@ -257,6 +263,27 @@ def _build_role(state: State, command: CreateRole | ReplaceRole) -> Role:
     return role
 
 
+def _find_or_build_role(state: State, meta: Meta, command: CreateUser | AssignRole, name: str) -> Role | Rejected:
+    """Return a role that a command assigns. If that is its new one, `_assign_role` stores it."""
+    if (new := command.new_role) is None or new.name != name:
+        return state.accounts.role(name) or Rejected(Reason.ROLE_NOT_FOUND, name)
+    creation = CreateRole(command.caller, name, new.raw, new.permissions)
+    decision = decide_create_role(state, meta, creation)
+    return decision if isinstance(decision, Rejected) else state.accounts.role(name) or _build_role(state, creation)
+
+
+def _assign_role(state: State, user: User, role: Role, vhost: int) -> None:
+    if state.accounts.role(role.name) is None:
+        state.accounts.add_role(role)
+    state.accounts.assign_role(user, role, vhost)
+
+
+def remove_role(state: State, role: Role) -> None:
+    """Remove a role that no user has, also from access lists."""
+    state.accounts.remove_role(role)
+    remove_from_access_lists(state, ROLE_PREFIX + role.name)
+
+
 def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decision:
     """Handle ReplaceRole, which creates the role if needed (A-6). Its users get the new permissions at once.
 
@@ -304,8 +331,7 @@ def decide_delete_role(state: State, meta: Meta, command: DeleteRole) -> Decisio
         return Rejected(Reason.ROLE_ASSIGNED, command.name)
 
     def change() -> AnyReply:
-        state.accounts.remove_role(role)
-        remove_from_access_lists(state, ROLE_PREFIX + role.name)
+        remove_role(state, role)
         _record_operation(state, command.caller, operation)
         return Done()
 
@@ -321,9 +347,9 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
     user = accounts.user(command.username)
     if user is None:
         return Rejected(Reason.USER_NOT_FOUND, command.username)
-    role = accounts.role(command.role)
-    if role is None:
-        return Rejected(Reason.ROLE_NOT_FOUND, command.role)
+    role = _find_or_build_role(state, meta, command, command.role)
+    if isinstance(role, Rejected):
+        return role
     vhost = command.caller.vhost
     is_new = role.name not in user.roles_in(vhost)
     # The owner of a user that an administrator has disabled must not enable it (M-6).
@@ -339,7 +365,7 @@ def decide_assign_role(state: State, meta: Meta, command: AssignRole) -> Decisio
         if ends_hold:
             state.ownership.clear_disabled_by_restore(user.name)
         if is_new:
-            accounts.assign_role(user, role, vhost)
+            _assign_role(state, user, role, vhost)
             identity_login.end_identity_sessions_if_disabled(state, user)
         return Done()
 

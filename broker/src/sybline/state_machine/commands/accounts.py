@@ -15,6 +15,14 @@ class BootstrapAdmin(Command, frozen=True, tag=32):
     since = 1
 
 
+class NewRole(Stored, frozen=True):
+    """A role that is created by the command that assigns it. The fields are those of CreateRole."""
+
+    name: str
+    raw: str
+    permissions: tuple["Permission", ...]
+
+
 class CreateUser(Command, frozen=True, tag=33):
     caller: Caller
     username: str
@@ -22,14 +30,21 @@ class CreateUser(Command, frozen=True, tag=33):
     # The epoch at which the API found this to be the user's password (G-4), or 0 if it did not check.
     same_as_epoch: int = 0
     roles: tuple[str, ...] = ()  # It gets these in the caller's virtual host, or is not created.
+    new_role: NewRole | None = None  # It is one of `roles`.
     since = 1
-    fields_since: ClassVar = {"same_as_epoch": 1, "roles": versions.CHANGES_OF_ROLES}
+    fields_since: ClassVar = {
+        "same_as_epoch": 1,
+        "roles": versions.CHANGES_OF_ROLES,
+        "new_role": versions.PERSONAL_ROLES,
+    }
 
 
 class DeleteUser(Command, frozen=True, tag=34):
     caller: Caller
     username: str
+    with_personal_roles: bool = False
     since = 1
+    fields_since: ClassVar = {"with_personal_roles": versions.PERSONAL_ROLES}
 
 
 class ChangePassword(Command, frozen=True, tag=35):
@@ -117,7 +132,9 @@ class AssignRole(Command, frozen=True, tag=38):
     caller: Caller
     username: str
     role: str
+    new_role: NewRole | None = None  # It has the name `role`.
     since = 1
+    fields_since: ClassVar = {"new_role": versions.PERSONAL_ROLES}
 
 
 class UnassignRole(Command, frozen=True, tag=39):

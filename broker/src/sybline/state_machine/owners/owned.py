@@ -7,7 +7,7 @@ of two competing controllers succeeds.
 from msgspec import structs
 
 from sybline import limits
-from sybline.conventions.role_names import ROLE_PREFIX, per_user_role_name
+from sybline.conventions.role_names import per_user_role_name
 from sybline.state_machine.accounts import admin as accounts
 from sybline.state_machine.accounts import identity_login, login, roles
 from sybline.state_machine.accounts.roles import Role
@@ -24,7 +24,7 @@ from sybline.state_machine.commands import (
 )
 from sybline.state_machine.meta import Decision, Meta
 from sybline.state_machine.owners.ownership import OwnedUser
-from sybline.state_machine.permissions.access import authorise, remove_from_access_lists
+from sybline.state_machine.permissions.access import authorise
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.queues import admin as queues
 from sybline.state_machine.queues import deletion
@@ -254,8 +254,7 @@ def _decide_deletion(state: State, meta: Meta, caller: Caller, username: str) ->
         delete()
         role = state.accounts.role(per_user_role_name(username))
         if role is not None and not role.user_count:
-            state.accounts.remove_role(role)
-            remove_from_access_lists(state, ROLE_PREFIX + role.name)
+            accounts.remove_role(state, role)
         return Done()
 
     return change

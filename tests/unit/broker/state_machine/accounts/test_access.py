@@ -24,6 +24,7 @@ from sybline.state_machine.commands import (
     DeleteUser,
     LeaseMessages,
     Nack,
+    NewRole,
     Permission,
     Purge,
     RaiseVersion,
@@ -121,6 +122,19 @@ def test_user_is_created_with_all_its_roles_or_not_at_all(replicas: Replicas) ->
     assert replicas.machine.vhost(0).user("new") is None
     assert replicas.apply(CreateUser(ann, "new", PASSWORD, roles=("CONSUMER", "PRODUCER", "CONSUMER"))) == Done()
     assert replicas.machine.vhost(0).user("new").roles == ("CONSUMER", "PRODUCER")
+
+
+def test_new_role_needs_its_permissions_and_replaces_no_role(replicas: Replicas) -> None:
+    role(replicas, "hiring", *(Permission(each, (ANY,), ()) for each in ("CreateUser", "AssignRole", "DeleteUser")))
+    ann, bob = replicas.user("ann", "ADMIN"), replicas.user("bob", "hiring")
+    new = NewRole("user.new", "{}", (Permission("GetMessages", (ANY,), ()),))
+    for command in (CreateUser(bob, "new", PASSWORD, 0, (new.name,), new), AssignRole(bob, "bob", new.name, new)):
+        assert replicas.apply(command) == denied(Action.CREATE_ROLE, "")
+    assert replicas.apply(CreateUser(ann, "new", PASSWORD, 0, (new.name,), new)) == Done()
+    other = NewRole(new.name, "{ }", (Permission("PurgeQueue", (ANY,), ()),))
+    assert replicas.apply(AssignRole(ann, "bob", new.name, other)) == Rejected(Reason.ROLE_EXISTS, new.name)
+    assert replicas.apply(DeleteUser(bob, "new", with_personal_roles=True)) == Done()
+    assert new.name in replicas.machine.role_names()
 
 
 def test_roles_change_together_or_not_at_all_even_if_the_caller_loses_its_permissions(replicas: Replicas) -> None:
