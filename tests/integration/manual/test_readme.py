@@ -1,4 +1,4 @@
-"""A reader follows the README's first section on three members, and sees the claim of each bullet."""
+"""A reader follows the README's example on three members, and sees the claim of each bullet."""
 
 import asyncio
 import os
@@ -27,9 +27,9 @@ class Reader(ExitStack):
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         super().__init__()
-        _, application, session, *_ = read_blocks(README)
+        _, _, application, session, *_ = read_blocks(README)
         self._export, self.sending, self._working = session.text.splitlines()
-        bullets = re.findall(r"^- \*\*(.*?)\*\*(.*(?:\n  .*)*)", README.read_text().split("\n## ")[0], re.MULTILINE)
+        bullets = re.findall(r"^- \*\*(.*?)\*\*(.*(?:\n  .*)*)", README.read_text().split("\n## ")[1], re.MULTILINE)
         self.unchecked = {claim: re.findall(r"`(sybline .*?)`", text) for claim, text in bullets}
         self._log = directory / "workers.log"
         url = f"sybline://{cluster.addresses[0]}"
