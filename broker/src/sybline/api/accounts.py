@@ -38,6 +38,7 @@ from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named
 from sybline.state_machine.commands import (
     ChangePassword,
     CreateRole,
+    CreateUser,
     NewRole,
     PasswordHash,
 )
@@ -69,10 +70,9 @@ class AccountMethods:
         await self._gate.catch_up(call)
         for _ in range(limits.CREDENTIAL_LOOKS_MAX):
             password, epoch = await self._hash_new_user_password(call, request)
+            command = CreateUser(call.caller, request.username, password, epoch, roles, new_role)
             try:
-                await self._changes.create_user(
-                    call, request.username, password, same_as_epoch=epoch, roles=roles, new_role=new_role
-                )
+                await self._changes.create_user(call, command)
             except CallError as error:
                 if error.reason != Reason.USER_EXISTS.name or self._is_user_unchanged(request.username, epoch):
                     raise
@@ -108,7 +108,7 @@ class AccountMethods:
         await self._gate.catch_up(call)
         existing = self._credentials.credential_of(username)
         epoch = existing.epoch if existing is not None and existing.password == password else 0
-        await self._changes.create_user(call, username, password, same_as_epoch=epoch, roles=roles, new_role=new_role)
+        await self._changes.create_user(call, CreateUser(call.caller, username, password, epoch, roles, new_role))
         return OK_STATUS
 
     def pepper_ids(self) -> list[str]:

@@ -49,9 +49,8 @@ class UserChanges:
         if role.users:
             await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights))
         else:
-            await self._assign_new_role(
-                "Accounts.AssignRole", pb.AssignRoleRequest(username=name, role=role.name), role
-            )
+            request = pb.AssignRoleRequest(username=name, role=role.name)
+            await self._assign_new_role("Accounts.AssignRole", request, role)
         return role.name
 
     async def delete(self, name: str) -> str:

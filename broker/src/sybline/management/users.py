@@ -128,7 +128,7 @@ async def set_user(request: ManagementRequest, name: str, body: UserBody) -> boo
     user, accounts = request.names.user(name), request.accounts
     password = await _find_new_password(request, name, body, imported)
     if user is None and password is not None:
-        await accounts.create_user(call, name, password)
+        await accounts.create_user(call, commands.CreateUser(call.caller, name, password))
     if loses_root:
         await accounts.unassign_role(call, name, ROOT)
     if user is None or tags != user.tags or not user.has_active_tags:

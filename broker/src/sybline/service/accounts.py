@@ -42,24 +42,11 @@ class AccountOperations:
         return reply
 
     # --- users ---
-    async def create_user(
-        self,
-        call: Call,
-        name: str,
-        password: PasswordHash,
-        *,
-        same_as_epoch: int = 0,
-        roles: tuple[str, ...] = (),
-        new_role: NewRole | None = None,
-    ) -> None:
-        """Create a user.
-
-        To make a retry succeed, pass `same_as_epoch`: the existing user's password version, at which the caller
-        verified that the password is the same.
-        """
-        check_user_name(name)
+    async def create_user(self, call: Call, command: commands.CreateUser) -> None:
+        """Create a user. A retry succeeds only with `same_as_epoch`."""
+        check_user_name(command.username)
         await self._gate.authorize(call, Action.CREATE_USER)
-        await self._gate.execute(call, commands.CreateUser(call.caller, name, password, same_as_epoch, roles, new_role))
+        await self._gate.execute(call, command)
 
     async def delete_user(self, call: Call, name: str, *, with_personal_roles: bool = False) -> None:
         """Delete a user with its sessions and permissions (U-3)."""

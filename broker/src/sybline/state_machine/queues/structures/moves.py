@@ -176,13 +176,7 @@ class MoveRecords:
             yield from chunk.keys
 
     def add(
-        self,
-        key: int,
-        position: int,
-        dead_letter_info: DeadLetterInfo | None,
-        *,
-        is_copy: bool = False,
-        earlier_failures: int = 0,
+        self, key: int, position: int, info: DeadLetterInfo | None, *, is_copy: bool = False, earlier_failures: int = 0
     ) -> None:
         """Record a message that is moved into this queue. `key` must be above all existing keys."""
         chunk = self._open_chunk(key)
@@ -190,10 +184,10 @@ class MoveRecords:
             chunk.copies[key] = position
             self._adjust_copy_count(position, 1)
             position = key | COPY
-        chunk.append(key, position, dead_letter_info, earlier_failures)
+        chunk.append(key, position, info, earlier_failures)
         self._keys_by_position.add(position, key)
         self._records += 1
-        self.dead_letters += dead_letter_info is not None
+        self.dead_letters += info is not None
 
     def extend(self, key: int, positions: Sequence[int]) -> None:
         """Like `add`, for messages without metadata that get consecutive keys from `key` on."""
