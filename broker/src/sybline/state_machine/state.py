@@ -124,6 +124,7 @@ class State:
         "next_vhost",
         "now_ms",
         "numbers",
+        "orphans_swept_ms",
         "outside",
         "overflowed",
         "ownership",
@@ -161,7 +162,7 @@ class State:
         self.term = 0  # The term of the last of `term_starts`.
         self.term_starts: tuple[TermStart, ...] = ()
         self.gaps: LogGaps = NO_GAPS
-        self.buckets_swept_ms = 0  # See `flow_control.sweep_buckets`.
+        self.buckets_swept_ms = self.orphans_swept_ms = 0  # See `flow_control.sweep_buckets` and `orphans.sweep`.
         self.calendar = LogTimeConverter()
         self._settings = CommonSettings()
         self.is_expiry_suspended = False  # See `suspension.py`.

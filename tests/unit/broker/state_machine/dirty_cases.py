@@ -7,7 +7,7 @@ from sybline.state_machine import commands as c
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.declared.stored_options import QueueFeatures
 from sybline.state_machine.dedup import producers
-from sybline.state_machine.queues import deletion, flow_control
+from sybline.state_machine.queues import deletion, flow_control, orphans
 from sybline.state_machine.queues.dead_lettering import dead_letters
 from sybline.state_machine.queues.enqueue import overflow
 from sybline.state_machine.queues.error_budget import set_error
@@ -63,6 +63,18 @@ def job_limits_are_set_and_removed(log):
     log.queue("q")
     for own in ((("rate_limit", 5),), ()):
         log.do(c.SetJobDefaults(log.root, "q", enabled=True, limits=own))
+
+
+@case
+def ended_orphan_is_swept(log):
+    log.queue("q", attempts=1, dlq=True)
+    log.do(c.SetJobDefaults(log.root, "q", enabled=True))
+    log.publish("q")
+    log.fetch(worker := log.session("worker"), "q")
+    log.do(c.CloseSession(worker, is_broken=True))
+    log.do(c.Purge(log.root, "q-dlq", False))
+    with mock.patch.object(orphans, "sweep_due_ms", return_value=0):
+        log.change(lambda: orphans.sweep(log.machine._state))
 
 
 @case

@@ -13,7 +13,7 @@ from sybline.state_machine.accounts.outside import RANDOM_BYTES, external_consum
 from sybline.state_machine.dedup import producers
 from sybline.state_machine.machine import StateMachine
 from sybline.state_machine.metadata.headers import join_headers
-from sybline.state_machine.queues import flow_control, orphans
+from sybline.state_machine.queues import flow_control
 from sybline.state_machine.queues.leases import deleted_messages
 from sybline.state_machine.replies import AckResult, Done, Enqueued, PartlyEnqueued, Reason
 from sybline.util.memory_budget import IDLE_BYTES
@@ -218,20 +218,12 @@ def test_restarted_member_stops_at_the_same_rows_in_a_random_log(monkeypatch):
             machine.check_invariants()
 
 
-def test_records_of_deleted_messages_and_orphans_replace_the_oldest(log, monkeypatch):
+def test_records_of_deleted_messages_replace_the_oldest(log, monkeypatch):
     monkeypatch.setattr(deleted_messages, "_RANGES_AT_ONCE_MAX", 1)
-    monkeypatch.setattr(orphans, "_ORPHANS_MIN", 1)
     log.queue("q")
-    state = log.machine._state
-    queue = state.find_queue(log.root, "q")
     limit_table(log, monkeypatch, tables.DELETED_RANGES, 2)
     for _ in range(4):
         log.publish("q")
         log.fetch(log.root, "q")
         log.do(c.Purge(log.root, "q", include_leased=True))
     assert rows(log, tables.DELETED_RANGES) == 2
-    limit_table(log, monkeypatch, tables.ORPHANS, 2)
-    queue.has_job_defaults = True
-    for key in range(4):
-        orphans.note_orphan(state, queue, key)
-    assert list(queue.orphans) == [2, 3]

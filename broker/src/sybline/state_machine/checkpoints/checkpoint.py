@@ -78,6 +78,7 @@ class Root(Stored, frozen=True):
     buckets_swept_ms: int = 0
     results: bytes = b""
     cancellations: tuple[CancellationPages, ...] = ()
+    orphans_swept_ms: int = 0
     fields_since: ClassVar = {
         "version": 2,
         "producers": 2,
@@ -100,6 +101,7 @@ class Root(Stored, frozen=True):
         "buckets_swept_ms": versions.TABLE_SHARES,
         "results": versions.RESULTS,
         "cancellations": versions.CANCELLED_JOBS,
+        "orphans_swept_ms": versions.TABLE_SHARES,
     }
 
 
@@ -146,6 +148,7 @@ def begin_checkpoint(state: State, capture: Capture) -> Capture:
         hashed_keys=state.idempotency.hashed.add_to_checkpoint(capture),
         gaps=state.gaps,
         buckets_swept_ms=state.buckets_swept_ms,
+        orphans_swept_ms=state.orphans_swept_ms,
         results=state.results.add_to_checkpoint(capture),
         cancellations=tuple(each.add_to_checkpoint(vhost, capture) for vhost, each in state.cancellations.items()),
     )
@@ -228,6 +231,7 @@ def _load_checkpoint(root: Root, reader: PageReader) -> State:
     state.calendar = LogTimeConverter.decode(root.calendar)
     state.is_expiry_suspended = root.is_expiry_suspended
     state.term_starts, state.gaps, state.buckets_swept_ms = root.term_starts, root.gaps, root.buckets_swept_ms
+    state.orphans_swept_ms = root.orphans_swept_ms
     state.term = root.term_starts[-1].term if root.term_starts else 0
     state.corrections = Corrections(root.corrections)
     state.subscribing = dict(root.subscribing)
@@ -311,7 +315,7 @@ def _dump_versioned_parts(state: State, expand: Expand, vhosts: object) -> tuple
     third = *second, state.ownership.dump(expand), state.calendar.encode(), exchanges, sorted(state.subscribing.items())
     if state.version < versions.VHOSTS:
         return third
-    if_set = filter(None, (state.is_expiry_suspended, state.buckets_swept_ms))
+    if_set = filter(None, (state.is_expiry_suspended, state.buckets_swept_ms, state.orphans_swept_ms))
     return (
         *third,
         state.waits.encode(),

@@ -3,6 +3,7 @@
 The job becomes a dead letter as usual. Its queue only remembers where that is.
 """
 
+from itertools import dropwhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,15 +17,15 @@ from sybline.state_machine.queues.structures.orphan import Orphan
 from sybline.state_machine.replies import AnyReply, Moved, Rejected
 from sybline.state_machine.state import State
 from sybline.state_machine.table_shares import ORPHANS
-from sybline.state_machine.vhosts import shares
 
 ORPHANS_MAX: Final = 1_000  # For each queue. Workers without our package claim none.
 UNSTORED_MAX: Final = 10_000  # A failing result backend makes an orphan of every job that ends.
-_ORPHANS_MIN: Final = 100  # A queue keeps this many even if those of all queues exceed their share of the memory.
 ORPHAN_KEPT_MS: Final = 86_400_000  # As long as Celery keeps a result.
 CLAIM_MS: Final = 30_000
 CLAIMS_MAX: Final = 5  # An error callback may kill its worker too.
 _RELEASED_MS_MAX: Final = 15_000  # A released orphan waits for a quarter of its age, up to this.
+_SWEEP_MS: Final = 10_000
+_ROWS_PER_SWEEP: Final = 10_000  # The queue that passes this number is the last.
 
 
 def note_orphan(state: State, queue: Queue, key: int, *, is_unstored: bool = False) -> None:
@@ -32,8 +33,6 @@ def note_orphan(state: State, queue: Queue, key: int, *, is_unstored: bool = Fal
     if state.version >= versions.ORPHANS and queue.has_job_defaults:
         position = queue.moves.body_position(key)
         most = UNSTORED_MAX if is_unstored else ORPHANS_MAX
-        if shares.check_queue_table(state, ORPHANS, queue) is not None:
-            most = _ORPHANS_MIN
         if position not in queue.orphans and len(queue.orphans) >= most:
             del queue.orphans[next(iter(queue.orphans))]
         _put(state, queue, position, Orphan(position, state.now_ms + ORPHAN_KEPT_MS, 0, 0, 0, 0))
@@ -72,6 +71,28 @@ def _put(state: State, queue: Queue, position: int, orphan: Orphan | None) -> No
         if _is_open(state, oldest, state.now_ms):
             return
         del orphans[oldest.position]
+
+
+def sweep_due_ms(state: State) -> int | None:
+    """Return when a tick must look for orphans that have ended, which it does while they exceed their share (Z-9)."""
+    is_crowded = state.queue_rows.total(ORPHANS) > state.rows_max(ORPHANS)
+    return state.orphans_swept_ms + _SWEEP_MS if is_crowded else None
+
+
+def sweep(state: State) -> None:
+    """Drop the oldest orphans that have ended, as after a purge of their dead letters.
+
+    The others stay even beyond the share, because a caller waits for the failure of each, and none can be rejected.
+    """
+    if (due_ms := sweep_due_ms(state)) is None or due_ms > state.now_ms:
+        return
+    state.orphans_swept_ms, left = state.now_ms, _ROWS_PER_SWEEP
+    for queue in state.queue_rows.list_queues(ORPHANS):
+        if left > 0 and not _is_open(state, next(iter(queue.orphans.values())), state.now_ms):
+            left -= len(queue.orphans)
+            queue.mark_dirty()
+            kept = dropwhile(lambda each: not _is_open(state, each, state.now_ms), queue.orphans.values())
+            queue.orphans = {each.position: each for each in kept}  # A dict never shrinks.
 
 
 def decide_claim_orphan(state: State, meta: Meta, command: ClaimOrphan) -> Decision:

@@ -14,7 +14,7 @@ from sybline.state_machine.cancelling import rows as cancellations
 from sybline.state_machine.cancelling.tables import Cancellations
 from sybline.state_machine.commands import Tick
 from sybline.state_machine.meta import Decision, Meta
-from sybline.state_machine.queues import error_budget, flow_control, ttl, uniqueness
+from sybline.state_machine.queues import error_budget, flow_control, orphans, ttl, uniqueness
 from sybline.state_machine.queues.dead_lettering import unparking
 from sybline.state_machine.queues.enqueue import overflow, storing
 from sybline.state_machine.queues.leases import lease_expiry, requeuing, subscriptions
@@ -72,6 +72,7 @@ def decide_tick(state: State, meta: Meta, command: Tick) -> Decision:
         flow_control.apply_changed_group_limits(state)
         flow_control.wake_groups(state)
         flow_control.sweep_buckets(state)
+        orphans.sweep(state)
         uniqueness.delete_expired_keys(state)
         error_budget.trim(state)
         cancellations.expire(state)
@@ -100,6 +101,7 @@ def _due_times(state: State) -> Iterator[int]:
     for due_ms in (
         subscriptions.next_due_ms(state),
         flow_control.bucket_sweep_due_ms(state),
+        orphans.sweep_due_ms(state),
         results.next_due_ms(state),
     ):
         if due_ms is not None:

@@ -5,7 +5,9 @@ import pytest
 from sybline.state_machine import commands as c
 from sybline.state_machine.queues import orphans
 from sybline.state_machine.replies import Rejected
+from sybline.state_machine.table_shares import ORPHANS
 from tests.support.replicas import ranges_of
+from tests.support.table_shares import limit_table
 from tests.unit.broker.state_machine.releases.script import ReplicatedScript
 
 
@@ -95,6 +97,21 @@ def test_jobs_without_results_have_a_higher_limit(monkeypatch):
     log, *jobs = with_jobs(3)
     reject_as_unstored(log)
     assert [claim(log, each) for each in jobs] == [0, 1, 1]
+
+
+def test_orphans_beyond_their_share_stay_until_their_dead_letters_go(monkeypatch):
+    log, *jobs = with_jobs(150)
+    limit_table(log, monkeypatch, ORPHANS, 2)
+    for _ in jobs:
+        lose_worker(log)
+    log.tick(10_000)
+    assert all(log.machine.has_orphan("q", each) for each in jobs)
+    log.do(c.Purge(log.root, "q-dlq", False))
+    [later] = log.publish("q")
+    log.tick(10_000)
+    assert log.machine.table_sizes()[ORPHANS.what] == (0, 2)
+    lose_worker(log)
+    assert claim(log, later)
 
 
 def test_queue_keeps_the_newest_orphans(monkeypatch):
