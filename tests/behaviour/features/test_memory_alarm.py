@@ -10,7 +10,9 @@ from sybline.auth import passwords
 from sybline.delivery.alarm_windows import ACKS_PER_MESSAGE, PROBE_MS, WINDOW_MIN
 from sybline.errors import HashingOverloaded, Overloaded
 from sybline.replication.pressure import ClusterAlarms, Resource, ResourceAlarm
+from sybline.state_machine.commands import Policy
 from sybline.util.memory_room import MemoryRoom
+from sybline.v1 import vhosts_pb2, vhosts_pb2_grpc
 from tests.support.python_client import connect
 from tests.support.refusals import refused
 from tests.support.tenants import confirming, drain
@@ -143,6 +145,17 @@ async def test_last_memory_is_rationed_among_new_clients(api):
         with refused("UNAVAILABLE", "memory for new sessions"):
             await new.login()
         await running.login(resume=True)
+
+
+async def test_policies_beyond_the_size_of_a_page_are_listed_only_if_their_copies_fit(api, monkeypatch):
+    async with api.client() as client:
+        policy = Policy("p", "x" * limits.POLICY_BYTES_MAX, "{}", "all", 0, False)
+        monkeypatch.setattr(type(api.log.machine.vhost(0)), "policies", lambda _: [policy] * 2_000)
+        stub, request = vhosts_pb2_grpc.VhostsStub(client.channel), vhosts_pb2.ListPoliciesRequest()
+        assert len((await stub.ListPolicies(request, metadata=client.metadata)).policies) == 2_000
+        use(api, 245)
+        with refused("UNAVAILABLE", "memory for a response of 1 MiB"):
+            await stub.ListPolicies(request, metadata=client.metadata)
 
 
 async def test_moves_that_timers_will_make_are_counted_in_advance(api):

@@ -241,3 +241,23 @@ async def test_listings_are_paged_by_size_and_unread_ones_are_bounded(site: Site
         responses = await asyncio.gather(*(site.call(path, request) for _ in range(100)), return_exceptions=True)
     assert all(isinstance(each, list) or "sending listings" in str(each) for each in responses)
     assert isinstance(await site.call(path, request), list)
+
+
+async def test_routing_keys_of_a_queue_are_shown_only_while_their_copies_fit(site: Site) -> None:
+    calls = [("/sybline.v1.Queues/GetQueue", queues_pb2.GetQueueRequest(name="q"))] * 2
+    calls += [("/sybline.v1.Queues/UpdateQueue", queues_pb2.UpdateQueueRequest(name="q", limits={}))] * 2
+    for percent in range(10, 101, 10):
+        keys = (f"{percent}-{each}".ljust(255, "k") for each in range(limits.BINDINGS_MAX // 10 - 1))
+        changes = vhosts_pb2.ApplyChangesRequest(
+            changes=[{"bind_queue": {"name": "q", "routing_key": k}} for k in keys]
+        )
+        assert await site.call("/sybline.v1.Vhosts/ApplyChanges", changes) == [b""]
+        if percent not in (50, 70, 100):
+            continue
+        with site.costing(f"{percent}% of all bindings over REST", LIMIT_BYTES):
+            status, text = await site.post(site.member.http_port, "/api/v1/Queues/GetQueue", {"name": "q"})
+        assert status == 200 or (percent > 50 and "memory for a response" in text)
+        with site.costing(f"{percent}% over gRPC", LIMIT_BYTES):
+            responses = await asyncio.gather(*(site.call(*each) for each in calls), return_exceptions=True)
+        # This client accepts only 4 MiB.
+        assert all(re.search("larger than max|limit reached: memory for", str(each)) for each in responses)

@@ -19,6 +19,7 @@ _RATIONED_MARGINS: Final = 3.0
 _CLOSED_MARGINS: Final = 1.5
 _SPARE_MARGINS: Final = 2.0  # A hash needs one. The other is for caches, and for a restart's slightly higher use.
 _BURST: Final = 16
+_RESPONSE_COPIES: Final = 5  # At the peak, while a response is built, encoded and sent.
 
 
 class ProcessMemory:
@@ -83,6 +84,15 @@ class MemoryRoom:
         """Release the reservation of `begin_hash`."""
         with self._lock:
             self._hashing_bytes -= limits.PASSWORD_HASH_BYTES
+
+    def admit_response(self, size_bytes: int) -> None:
+        """Admit a response that cannot be split into pages, before it is built.
+
+        Raises:
+            Overloaded: it is larger than a page, and there is no room for its copies now.
+        """
+        if size_bytes > limits.MIB and self._free_bytes(1) - self._hashing_bytes < _RESPONSE_COPIES * size_bytes:
+            raise Overloaded(f"memory for a response of {size_bytes // limits.MIB} MiB")
 
     def admit(self, what: str) -> None:
         """Admit one more of `what`, such as "sessions". The last memory is rationed, so an administrator gets in.

@@ -86,11 +86,13 @@ class QueueAdministration:
 
         Raises:
             CallError: it does not exist.
+            Overloaded: there is no memory for its routing keys.
         """
         machine, key = self._machine(), call.caller.queue_key(name)
         stats, access = machine.queue(key), machine.access_list(key)
         if stats is None or access is None:
             raise queue_not_found(name)
+        self._api_context.room.admit_response(sum([len(each.encode()) for each in stats.keys]))
         now_ms = self._log.now_ms()
         age_ms = machine.log_time_converter.ages_at(now_ms)
         shown = queue_to_proto(stats, access, now_ms, age_ms)

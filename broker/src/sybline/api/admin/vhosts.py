@@ -21,7 +21,7 @@ class VhostAdministration:
 
     def __init__(self, api_context: ApiContext, gate: Gate) -> None:
         self._machine = api_context.machine
-        self._gate = gate
+        self._gate, self._room = gate, api_context.room
         self._operations = VhostOperations(api_context, gate)
 
     async def list_vhosts(self, call: Call, _: pb.ListVhostsRequest) -> bytes:
@@ -69,8 +69,11 @@ class VhostAdministration:
 
     async def list_policies(self, call: Call, _: pb.ListPoliciesRequest) -> bytes:
         """Return the policies and the operator policies."""
-        shown = map(policy_to_proto, await self._operations.list_policies(call))
-        return pb.ListPoliciesResponse(policies=shown).SerializeToString()
+        policies = await self._operations.list_policies(call)
+        self._room.admit_response(
+            sum([len(f"{each.name}{each.pattern}{each.definition}".encode()) for each in policies])
+        )
+        return pb.ListPoliciesResponse(policies=map(policy_to_proto, policies)).SerializeToString()
 
     async def put_policy(self, call: Call, request: pb.PutPolicyRequest) -> bytes:
         """Create or replace a policy."""
