@@ -3,14 +3,19 @@
 Each round replaces contents, and writes enough log for a compaction. The leader serves all clients, so it is the worst
 case. The run fails if a table is not filled, the memory still grows, or a member raises an alarm or
 could not clear one.
+
+The keyed publishes take most of two slow cores. So they start after a warm-up, and the rounds are judged from the
+time that their first keys expire.
 """
 
 import argparse
 import asyncio
 import contextlib
+import itertools
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -25,7 +30,9 @@ from tests.support.redis_server import RedisServer
 
 FULL_LIMIT_MIB: Final = 1_024  # From here on, every cache has its full size.
 SINGLES_PER_MIB: Final = 3  # Of the limit. Two rounds of entries with one message fill the caches of streams and scans.
-WARM_UP_ROUNDS: Final = 26  # In them, the first rows expire in every table, and the heap fragments.
+WARM_UP_S: Final = 480.0  # In it, the first rows expire in the other tables, and the heap fragments.
+KEY_LIFETIME_S: Final = limits.IDEMPOTENCY_WINDOW_MS / 1000
+JUDGED_ROUNDS_MIN: Final = 6  # A slow machine takes longer, and is not judged by less.
 GROWTH_MIB_MAX: Final = 3
 COMPACTIONS_MIN: Final = 3
 FULL_SHARE: Final = 0.9  # The log tail evicts whole entries, of up to 8% of its size.
@@ -49,8 +56,8 @@ def list_unfilled(levels: Levels) -> list[str]:
     return [f"{name} {share:.0%}" for name, share in shares.items() if share < FULL_SHARE]
 
 
-def judge(cluster: Cluster, rounds: list[Round], limit_mib: int) -> list[str]:
-    judged, findings = rounds[WARM_UP_ROUNDS:], []
+def judge(cluster: Cluster, judged: list[Round], limit_mib: int) -> list[str]:
+    findings = []
     if 2 * sum(bool(each.unfilled) for each in judged) > len(judged):  # Rows may expire just after a round's refill.
         findings.append("in most rounds, a table was not filled")
     if (compactions := judged[-1].compactions - judged[0].compactions) < COMPACTIONS_MIN:
@@ -68,56 +75,75 @@ def judge(cluster: Cluster, rounds: list[Round], limit_mib: int) -> list[str]:
     return findings
 
 
-async def fill(
-    member: Member, issuer: Issuer, limit_mib: int, round_count: int, report: Callable[[Levels], Awaitable[None]]
-) -> None:
-    """Run the rounds, and report the levels after each."""
+@contextlib.asynccontextmanager
+async def loading(member: Member, issuer: Issuer, limit_mib: int) -> AsyncIterator[Callable[[], Awaitable[Levels]]]:
+    """Connect the clients, and yield a function that runs a round and returns the levels after it."""
     async with contextlib.AsyncExitStack() as stack:
         enter = stack.enter_async_context
         broker = await enter(sybline.connect(member.address, username=ADMIN, password=ADMIN_PASSWORD))
         load, queues = messages.Messages(member, broker), declarations.Declarations(member, broker)
         guests = visitors.Visitors(await enter(Client(member.address)), broker, issuer)
+        await queues.run_round(declarations.CACHED_MAX)  # Later, each of its policies is matched with all queues.
         await load.declare()
         await guests.declare()
         await residents.move_in(member, broker, stack)
-        await enter(keyed.running(member.address))
         tasks = await enter(asyncio.TaskGroup())
         for queue in messages.CONSUMED:
             stack.callback(tasks.create_task(load.consume(queue)).cancel)
-        for number in range(round_count):
+        numbers = itertools.count()
+
+        async def run_round() -> Levels:
+            producers = limits.PRODUCERS_MAX // (4 if next(numbers) else 1)
             async with asyncio.timeout(STEP_S):
-                await queues.run_round(declarations.CACHED_MAX // (16 if number else 1))
-                producers = limits.PRODUCERS_MAX // (4 if number else 1)
-                await load.run_round(producers, SINGLES_PER_MIB * min(limit_mib, FULL_LIMIT_MIB))
+                await asyncio.gather(  # These mostly wait for commits, so they take far longer in turn.
+                    queues.run_round(declarations.CACHED_MAX // 16),
+                    load.send_jobs(producers),
+                    load.send_bulk(),
+                    load.send_singles(SINGLES_PER_MIB * min(limit_mib, FULL_LIMIT_MIB)),
+                )
                 await guests.top_up(await probe.read_levels(member))
                 levels = await probe.read_levels(member, after_filling=True)
                 await guests.send_wrong_passwords()
-            await report(levels)
+            return levels
+
+        yield run_round
 
 
-async def measure(cluster: Cluster, issuer: Issuer, limit_mib: int, round_count: int) -> list[str]:
+async def measure(cluster: Cluster, issuer: Issuer, limit_mib: int, judged_s: float) -> list[str]:
     """Print a row for each round, and return the findings."""
+    began_s = time.monotonic()
     leader = await cluster.start_and_wait()
     members = cluster.members.values()
     print(f"Member {leader} leads.\n")
-    titles = ["round", "checkpoints", "rewritten files", *(f"member {each.id}, MiB (peak)" for each in members)]
+    titles = ["second", "phase", "checkpoints", "rewritten files"]
+    titles += [f"member {each.id}, MiB (peak)" for each in members]
     print("|", " | ".join(titles), "| not filled |\n" + "| --- " * (len(titles) + 1) + "|", flush=True)
     for member in members:  # The caches of followers would otherwise fill during the whole run.
         await probe.read_levels(member, after_filling=True)
-    rounds, peaks_mib = list[Round](), dict[int, float]()
+    peaks_mib = dict[int, float]()
     watching = asyncio.create_task(probe.watch_peaks(cluster, peaks_mib))
 
-    async def report(levels: Levels) -> None:
-        used_mib, unfilled = await asyncio.gather(*map(probe.measure_lasting_mib, members)), list_unfilled(levels)
-        metrics = await cluster.metrics(leader)
-        counts = int(metrics["sybline_checkpoint_seconds_count"]), int(metrics["sybline_log_rewrites_total"])
-        rounds.append(Round(used_mib, unfilled, min(counts)))
-        cells = [f"{now:.1f} ({peak:.0f})" for now, peak in zip(used_mib, peaks_mib.values(), strict=True)]
-        print("|", " | ".join(map(str, (len(rounds), *counts, *cells, ", ".join(unfilled)))), "|", flush=True)
+    async def run_phase(phase: str, until_s: float, rounds_min: int = 1) -> list[Round]:
+        rounds = list[Round]()
+        while time.monotonic() < until_s or len(rounds) < rounds_min:
+            unfilled = list_unfilled(await run_round())
+            used_mib = await asyncio.gather(*map(probe.measure_lasting_mib, members))
+            metrics = await cluster.metrics(leader)
+            counts = int(metrics["sybline_checkpoint_seconds_count"]), int(metrics["sybline_log_rewrites_total"])
+            rounds.append(Round(used_mib, unfilled, min(counts)))
+            cells = [f"{now:.1f} ({peak:.0f})" for now, peak in zip(used_mib, peaks_mib.values(), strict=True)]
+            row = round(time.monotonic() - began_s), phase, *counts, *cells, ", ".join(unfilled)
+            print("|", " | ".join(map(str, row)), "|", flush=True)
+        return rounds
 
-    await fill(cluster[leader], issuer, limit_mib, round_count, report)
+    async with loading(cluster[leader], issuer, limit_mib) as run_round:
+        await run_phase("warm-up", began_s + WARM_UP_S)
+        async with keyed.running(cluster[leader].address):
+            filled_s = time.monotonic() + KEY_LIFETIME_S
+            await run_phase("keys fill", filled_s)
+            judged = await run_phase("judged", filled_s + judged_s, JUDGED_ROUNDS_MIN)
     watching.cancel()
-    return judge(cluster, rounds, limit_mib)
+    return judge(cluster, judged, limit_mib)
 
 
 def start_redis(folder: Path, stack: contextlib.ExitStack) -> dict[str, str]:
@@ -130,7 +156,7 @@ def start_redis(folder: Path, stack: contextlib.ExitStack) -> dict[str, str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--limit", type=int, default=256, help="of each member's memory, in MiB")
-    parser.add_argument("--rounds", type=int, default=50, choices=range(WARM_UP_ROUNDS + 2, 1_000), metavar="N")
+    parser.add_argument("--minutes", type=int, default=12, help="for which the rounds are judged")
     parser.add_argument("--redis", action="store_true", help="add sessions in Redis and their logouts; beyond 256 MiB")
     arguments = parser.parse_args()
     with contextlib.ExitStack() as stack:
@@ -142,7 +168,7 @@ def main() -> int:
         ways = {probe.limit_memory(each, arguments.limit * limits.MIB, groups) for each in cluster.members.values()}
         print(f"A limit of {arguments.limit} MiB through {' or '.join(ways)}, with Python {sys.version.split()[0]}")
         try:
-            findings = asyncio.run(measure(cluster, issuer, arguments.limit, arguments.rounds))
+            findings = asyncio.run(measure(cluster, issuer, arguments.limit, 60 * arguments.minutes))
         except BaseException:  # The logs are deleted with the folder.
             print(cluster.log_tails())
             raise

@@ -17,6 +17,17 @@ from tests.bench.plateau.caches import list_readers
 
 Levels: TypeAlias = dict[str, tuple[int, int]]  # The size and the bound of each.
 _UNUSED: Final = {"_infer_definition_cached"}  # Only the queues of earlier state versions need it.
+# Of the tables that have a share of the memory, no load fills these. docs/sizing.md names them.
+_LEFT_OUT: Final = {
+    "timed unique keys",
+    "group rate states",
+    "schedules",
+    "cached replies",
+    "deleted unacked ranges",
+    "cancellations",
+    "orphans",
+    "ended sessions",  # With Redis, these are the logouts.
+}
 
 
 def measure_levels(services: Any, tail: Any) -> Levels:
@@ -46,6 +57,8 @@ def measure_levels(services: Any, tail: Any) -> Levels:
         levels[f"bodies of {name}"] = reader.cache_bytes, reader._cache_bytes_max
         levels[f"maps of {name}"] = reader._maps.bytes, reader._maps._bytes_max
         levels[f"unmapped entries of {name}"] = len(reader._wasted), bodies._WASTED_MAX
+    for name in context.machine().table_sizes().keys() - _LEFT_OUT:
+        levels.setdefault(name, (0, 1))  # A new table fails the benchmark until it is filled or listed.
     return levels | dict(_measure_function_caches())
 
 

@@ -46,22 +46,25 @@ class Messages:
                 number = write_sequence(secrets.token_hex(PRODUCER_BYTES), 1)
                 await send(channel, "sender", b"x", headers={SEQUENCE_HEADER: number})
 
-    async def run_round(self, producers: int, singles: int) -> None:
-        broker = self._broker
+    async def send_jobs(self, producers: int) -> None:
         await asyncio.gather(*(self._send_as_new_producers(producers // COPIES // SENDERS) for _ in range(SENDERS)))
-        await broker.purge("sent")
-        await broker.purge("kept")  # Its messages have kept cold files alive since the last round.
-        for _ in range(BULK_BYTES // (8 * BULK_BODY_BYTES)):
-            await broker.publish_many("bulk", [bytes(BULK_BODY_BYTES)] * 7)
-            await broker.publish("kept", bytes(BULK_BODY_BYTES))
+        await self._broker.purge("sent")
         for queue in JOB_QUEUES:
             names = range(limits.JOB_NAMES_PER_QUEUE_MAX)
-            await broker.publish_many(queue, [build_job(f"shop.tasks.task_{each}") for each in names])
+            await self._broker.publish_many(queue, [build_job(f"shop.tasks.task_{each}") for each in names])
+
+    async def send_bulk(self) -> None:
+        await self._broker.purge("kept")  # Its messages have kept cold files alive since the last round.
+        for _ in range(BULK_BYTES // (8 * BULK_BODY_BYTES)):
+            await self._broker.publish_many("bulk", [bytes(BULK_BODY_BYTES)] * 7)
+            await self._broker.publish("kept", bytes(BULK_BODY_BYTES))
+
+    async def send_singles(self, count: int) -> None:
         async with open_channel(self._member) as channel:
-            for _ in range(singles):
+            for _ in range(count):
                 await send(channel, "single", build_job("single"))
-        assert await broker.count_jobs("scanned", job="single") == singles
-        await broker.purge("scanned")
+        assert await self._broker.count_jobs("scanned", job="single") == count
+        await self._broker.purge("scanned")
 
 
 def build_job(name: str) -> bytes:
