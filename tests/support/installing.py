@@ -15,7 +15,8 @@ NATS_SERVER = "2.15.3"
 RABBITMQ, ERLANG = "4.2.5", "27"
 GO_PROGRAM = ROOT / "tests/bench/peers/go"
 GO_MODULE = "sybline/bench/peers"
-GO_PACKAGES = {"mq": "sybline", "streams": "sybline", "accounts": "admin", "queues": "admin"}  # by .proto file
+# By .proto file, with all that they import.
+GO_PACKAGES = {"mq": "sybline", "streams": "sybline", "accounts": "admin", "queues": "admin", "results": "admin"}
 PROTOCOL = ROOT / "proto"
 INSTALL_S = 900.0
 Say = Callable[[str], None]
