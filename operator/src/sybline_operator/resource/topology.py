@@ -152,17 +152,17 @@ class QueueSpec(SharedOptions, VhostObjectSpec):
     )
     max_messages: MessageCount | None = field(
         "Maximum queue length, including scheduled messages, and by default unacked ones. Defaults to the cluster "
-        "setting queues.messages.",
+        "setting queues.max_messages.",
         None,
     )
     max_bytes: Bytes | None = field(
         "Maximum total size of the message bodies, such as 1Gi; 0 means no limit. Defaults to the cluster setting "
-        "queues.bytes.",
+        "queues.max_bytes.",
         None,
     )
     max_attempts: int | None = field(
         "Failed attempts until a message is dead-lettered; 0 means no limit. "
-        "Defaults to the cluster setting queues.deliveries.",
+        "Defaults to the cluster setting queues.max_attempts.",
         None,
         format="int64",
         minimum=0,
