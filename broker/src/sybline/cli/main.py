@@ -8,6 +8,7 @@ standard error, never as a traceback.
 
 import argparse
 import errno
+import gc
 import io
 import os
 import sys
@@ -17,29 +18,9 @@ from importlib import import_module
 from typing import Any, NamedTuple
 
 from sybline.cli.arguments import add_command, print_diagnostics
-from sybline.cli.bench import command as bench
-from sybline.cli.commands import (
-    backup,
-    completion,
-    config_check,
-    console,
-    definitions,
-    healthcheck,
-    log_files,
-    login,
-    messages,
-    move,
-    recover,
-    reset_admin,
-    serve,
-    tls,
-    version,
-)
 from sybline.cli.connection import LocalMember
-from sybline.cli.dev import command as dev
 from sybline.cli.parser import Parser
 from sybline.cli.runner import INTERRUPTED_STATUS, NO_READER_STATUS, silence_grpc
-from sybline.cli.top import command as top
 from sybline.util.server_packages import OutdatedPackageError
 from sybline.util.text import escape_controls
 
@@ -51,6 +32,10 @@ class _LazyCommand(NamedTuple):
     text: str
     module: str
 
+    @property
+    def names(self) -> str:
+        return self.name
+
     def add_to(self, commands: Any) -> None:
         add_command(commands, self.name, self.text).deferred = self.add_arguments
 
@@ -61,11 +46,21 @@ class _LazyCommand(NamedTuple):
         ).add_arguments(parser)
 
 
-_COMMANDS: tuple[Any, ...] = (
-    serve,
-    dev,
-    login,
-    messages,
+class _CommandModule(NamedTuple):
+    """A module of `cli` whose `add_to` adds these commands."""
+
+    module: str
+    names: str
+
+    def add_to(self, commands: Any) -> None:
+        import_module(f"sybline.cli.{self.module}").add_to(commands)
+
+
+_COMMANDS: tuple[_LazyCommand | _CommandModule, ...] = (
+    _CommandModule("commands.serve", "serve"),
+    _CommandModule("dev.command", "dev"),
+    _CommandModule("commands.login", "login logout"),
+    _CommandModule("commands.messages", "publish consume request"),
     _LazyCommand("jobs", "see why jobs wait; list, retry, cancel, pause and limit them", "jobs"),
     _LazyCommand("queues", "pause, limit and manage queues, their tenants and messages", "queues"),
     _LazyCommand("readers", "manage the named readers of a stream", "readers"),
@@ -77,24 +72,24 @@ _COMMANDS: tuple[Any, ...] = (
     _LazyCommand("roles", "manage roles", "roles"),
     _LazyCommand("sessions", "list and end sessions", "roles"),
     _LazyCommand("whoami", "show the current user, its roles and its permissions", "roles"),
-    definitions,
-    move,
+    _CommandModule("commands.definitions", "definitions"),
+    _CommandModule("commands.move", "move"),
     _LazyCommand("settings", "manage cluster-wide settings", "settings"),
     _LazyCommand("members", "list and change the members of a running cluster", "members"),
-    top,
-    console,
-    bench,
-    backup,
-    recover,
-    reset_admin,
+    _CommandModule("top.command", "top"),
+    _CommandModule("commands.console", "console"),
+    _CommandModule("bench.command", "bench"),
+    _CommandModule("commands.backup", "backup restore"),
+    _CommandModule("commands.recover", "recover"),
+    _CommandModule("commands.reset_admin", "reset-admin"),
     _LazyCommand("expiry", "resume the TTLs and the retention that a restore has suspended", "expiry"),
     _LazyCommand("lost-messages", "list or discard the messages of which no member has a good copy", "lost_messages"),
-    log_files,
-    config_check,
-    healthcheck,
-    tls,
-    completion,
-    version,
+    _CommandModule("commands.log_files", "log"),
+    _CommandModule("commands.config_check", "config"),
+    _CommandModule("commands.healthcheck", "healthcheck"),
+    _CommandModule("commands.tls", "tls"),
+    _CommandModule("commands.completion", "completion"),
+    _CommandModule("commands.version", "version"),
 )
 _WRITE_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
 _TERMINAL_EXTRA = ("rich", "shtab")  # the packages of sybline[terminal]
@@ -118,10 +113,11 @@ examples:
 """
 
 
-def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
+def build_parser(*, is_lazy: bool = False, only: str = "") -> argparse.ArgumentParser:
     """Return the parser; each command stores the function that runs it as `run`.
 
-    With `is_lazy`, the module of a deferred command is imported only if that command is parsed.
+    With `is_lazy`, the module of a deferred command is imported only if that command is parsed. If `only` names
+    a command, the parser lacks the others, whose imports would take a fifth of its start.
     """
     parser = Parser(
         prog="sybline",
@@ -131,9 +127,11 @@ def build_parser(*, is_lazy: bool = False) -> argparse.ArgumentParser:
         allow_abbrev=False,
     )
     parser.sections = _SECTIONS
-    parser.add_argument("--version", action="version", version=f"sybline {version.installed_version('sybline')}")
+    if not (chosen := [each for each in _COMMANDS if only in each.names.split()]):
+        version = import_module("sybline.cli.commands.version").installed_version("sybline")
+        parser.add_argument("--version", action="version", version=f"sybline {version}")
     commands = parser.add_subparsers(title="commands", metavar="COMMAND", required=True)
-    for command in _COMMANDS:
+    for command in chosen or _COMMANDS:
         command.add_to(commands)
     for each in () if is_lazy else commands.choices.values():
         each.add_deferred_arguments()
@@ -151,7 +149,7 @@ def main(arguments: Sequence[str] | None = None, *, reach_member: Callable[[], L
             stream.reconfigure(errors="backslashreplace")
     warnings.showwarning = _print_warning
     try:
-        parsed = build_parser(is_lazy=True).parse_args(arguments, argparse.Namespace(reach_member=reach_member))
+        parsed = _parse(sys.argv[1:] if arguments is None else arguments, argparse.Namespace(reach_member=reach_member))
         status: int = parsed.run(parsed)
         if sys.stdout is not None:  # as after `>&-`
             sys.stdout.flush()
@@ -178,6 +176,14 @@ def main(arguments: Sequence[str] | None = None, *, reach_member: Callable[[], L
         print("sybline: interrupted", file=sys.stderr)
         return INTERRUPTED_STATUS
     return status
+
+
+def _parse(words: Sequence[str], namespace: argparse.Namespace) -> argparse.Namespace:
+    gc.disable()  # Parsing imports the command, which leaves no garbage.
+    try:
+        return build_parser(is_lazy=True, only=words[0] if words else "").parse_args(words, namespace)
+    finally:
+        gc.enable()
 
 
 def _print_warning(message: Warning | str, *_source: Any, **_more: Any) -> None:

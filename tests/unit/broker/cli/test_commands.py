@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from charts.generate import VERSION
-from sybline.cli.main import main
+from sybline.cli.main import build_parser, main
 from sybline.cli.runner import NO_READER_STATUS
 from tests.support.waiting import HANG_S
 
@@ -53,6 +53,16 @@ def test_cli_can_be_run_as_a_python_module() -> None:
         [sys.executable, "-m", "sybline", "version"], capture_output=True, text=True, timeout=HANG_S, check=True
     )
     assert done.stdout.startswith(f"sybline {VERSION}")
+
+
+def test_each_command_is_parsed_without_the_modules_of_the_others() -> None:
+    def list_commands(only: str) -> list[str]:
+        return list(build_parser(is_lazy=True, only=only)._actions[-1].choices or ())
+
+    everything = list_commands("--help")
+    for name in everything:
+        assert name in (found := list_commands(name))
+        assert len(found) <= len(("publish", "consume", "request"))
 
 
 def test_version_imports_no_slow_modules() -> None:
