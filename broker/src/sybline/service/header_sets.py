@@ -44,15 +44,26 @@ def read_header_set(stored: bytes) -> pb.Headers:
     """Decode a stored header set to gRPC headers. AMQP values that are neither text nor bytes become JSON."""
     if not is_amqp_header_set(stored):
         return pb.Headers.FromString(stored)
+    values = _decode(stored)
+    if not "".join(values).isascii():
+        values = {raw.encode(errors="backslashreplace").decode(): each for raw, each in values.items()}
     headers = pb.Headers()
-    for name, value in {
-        raw.encode(errors="backslashreplace").decode(): each for raw, each in _decode(stored).items()
-    }.items():
-        if isinstance(value, bytes):
+    texts = headers.texts
+    for name, value in values.items():
+        if isinstance(value, str):
+            texts[name] = value
+        elif isinstance(value, bytes):
             headers.data[name] = value
         else:
-            headers.texts[name] = value if isinstance(value, str) else json.dumps(to_json(value))
+            texts[name] = _as_json(value)
     return headers
+
+
+def _as_json(value: object) -> str:
+    """Half of Celery's headers are null or a number, for which the encoder would take ten times as long."""
+    if value is None:
+        return "null"
+    return str(value) if type(value) is int else json.dumps(to_json(value))
 
 
 def _decode(stored: bytes) -> dict[str, Any]:
@@ -75,13 +86,19 @@ class HeaderLookup:
         self._headers: pb.Headers | None = None
         self._properties: dict[str, bytes] | None = None
 
+    def read_all(self) -> pb.Headers:
+        """Return all headers. Later lookups use them."""
+        if self._headers is None:
+            self._headers = read_header_set(self._stored)
+        return self._headers
+
     def get(self, name: str) -> str | bytes | None:
         """Return the value of a header, or None if there is none."""
         stored, encoded = self._stored, name.encode()
         if encoded not in stored and name not in PROPERTY_HEADERS:
             return None
-        if not is_amqp_header_set(stored):
-            headers = self._headers = self._headers or pb.Headers.FromString(stored)
+        if self._headers is not None or not is_amqp_header_set(stored):
+            headers = self.read_all()
             return headers.texts[name] if name in headers.texts else headers.data.get(name)
         properties = self._properties = self._properties or split_properties(read_properties(stored))
         if name in PROPERTY_HEADERS and name in properties:
@@ -90,7 +107,7 @@ class HeaderLookup:
             value = find_in_table(properties.get("headers", b""), with_length_prefix(encoded, 1))
         except KeyError:
             return None
-        return value if isinstance(value, str | bytes) else json.dumps(to_json(value))
+        return value if isinstance(value, str | bytes) else _as_json(value)
 
     def has_string_with(self, text: str) -> bool:
         """Return whether a header whose value is a string contains this text."""

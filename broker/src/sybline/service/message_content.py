@@ -4,8 +4,10 @@ import base64
 import json
 import re
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Final
 
+from sybline import limits
 from sybline.amqp_codec.fields import with_length_prefix
 from sybline.amqp_codec.properties import has_property
 from sybline.jobs.content import JobContent
@@ -16,6 +18,8 @@ from sybline.state_machine.metadata.header_values import is_amqp_header_set
 _NAMING_HEADERS: Final = re.compile(
     b"|".join(re.escape(with_length_prefix(each.name.encode(), 1)) for each in FRAMEWORKS)
 )
+# A text that no conversion to text can produce: it has no escape, quote or bracket, and is no JSON number or constant.
+_VERBATIM: Final = re.compile(r"(?!([\d.eE+-]+|true|false|null|NaN|-?Infinity)$)[\w.:@/-]+")
 
 
 class MessageContent(JobContent):
@@ -51,6 +55,12 @@ class MessageContent(JobContent):
             return None
         return value if isinstance(value, str) else json.dumps(value)
 
+    def may_have_value(self, text: str) -> bool:
+        """Return False if a quick search shows that no header or field of a job has this value."""
+        if len(text) > limits.COUNTED_VALUE_BYTES_MAX or (encoded := _encode_if_verbatim(text)) in self.stored_headers:
+            return True
+        return self.body[:1] == b"{" and (encoded in (body := bytes(self.body)) or b"\\" in body)
+
     def has_decoded_text(self, text: str) -> bool:
         """Return whether the body has a text behind JSON's escapes, or in the base64 of Celery's envelope."""
         return any(text in each for each in self.decoded_texts())
@@ -72,6 +82,11 @@ class MessageContent(JobContent):
             return base64.b64decode(envelope.body)
         except ValueError:  # It only looks like an envelope.
             return b""
+
+
+@lru_cache(maxsize=64)
+def _encode_if_verbatim(text: str) -> bytes:
+    return text.encode() if _VERBATIM.fullmatch(text) else b""
 
 
 def may_have_name(body: memoryview, stored_headers: bytes) -> bool:

@@ -89,6 +89,8 @@ class MessageFilter(NamedTuple):
         """Return whether a preselected message matches."""
         if self.group and content.group != self.group:
             return False
+        if (sought := self.job_id or self.job) and not content.may_have_value(sought):
+            return False
         if self.headers and any(content.header(name) != value for name, value in self.headers):
             return False
         if self.lacking and any(_find_counted_field(name).read(message, content) for name in self.lacking):

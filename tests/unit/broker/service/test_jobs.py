@@ -6,7 +6,10 @@ import traceback
 
 import pytest
 
+from sybline.amqp_codec.fields import encode_table
+from sybline.amqp_codec.properties import join_properties
 from sybline.jobs.calls import describe_call
+from sybline.service.header_sets import amqp_header_set
 from sybline.service.message_content import MessageContent
 from sybline.service.searching import classify_error
 from sybline.state_machine.queues.structures.error_texts import kind_of
@@ -101,3 +104,15 @@ def test_job_is_shown_as_a_call(headers: dict[str, str], body: str, call: str) -
 def test_envelope_is_decoded_only_if_it_says_that_its_text_is_base64(body, encoding, is_found):
     envelope = {"body": body, "properties": {"body_encoding": encoding}, "headers": {"format": "base64"}}
     assert MessageContent(json.dumps(envelope).encode(), b"", "").has_decoded_text("acme") is is_found
+
+
+@pytest.mark.parametrize("value", ["a-1", "Müller", "a b", 17, -1e-7, True, float("inf"), ["a"], b"\xffa"])
+def test_quick_search_keeps_a_job_whose_id_is_stored_in_another_form(value):
+    stored = amqp_header_set(join_properties({"headers": encode_table({"task": "t", "id": value})}))
+    jobs = [MessageContent(b"[]", stored, "")]
+    if isinstance(value, str):
+        jobs.append(content(json.dumps({"actor_name": "t", "message_id": value})))
+    for job in jobs:
+        assert job.job_id()
+        assert job.may_have_value(job.job_id())
+    assert not jobs[0].may_have_value("b-2")

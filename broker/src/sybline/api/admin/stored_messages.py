@@ -4,7 +4,6 @@ from typing import Final
 
 from sybline import limits
 from sybline.jobs.calls import describe_call
-from sybline.service.header_sets import read_header_set
 from sybline.service.job_states import count_failed_attempts, read_job_state
 from sybline.service.message_content import MessageContent
 from sybline.state_machine.metadata.routing import RoutingMetadata
@@ -29,11 +28,12 @@ def describe_content(
 ) -> pb.StoredMessage:
     """Return a message with the requested range of its body. The caller adds what the state knows of it."""
     content = MessageContent(body, headers, routing.group)
+    all_headers = content.headers.read_all() if headers else None
     error, frames = split_error(content.error(peeked.error if peeked else ""))
     return pb.StoredMessage(
         body=bytes(body[request.body_offset : request.body_offset + shown_body_bytes(request)]),
         body_offset=request.body_offset,
-        headers=read_header_set(headers) if headers else None,
+        headers=all_headers,
         destination={"exchange": routing.exchange, "routing_key": routing.routing_key},
         priority=routing.priority,
         group=routing.group,
