@@ -408,7 +408,7 @@ class QueueOptions:
         """Return a copy with built-in defaults filled in, except for max_messages, max_bytes and max_attempts."""
         # A full exclusive or auto-delete queue skips messages instead of rejecting the publish (F-11).
         overflow: dict[str, Any] = {"overflow": "skip"} if self.is_exclusive_or_auto_delete else {}
-        return self.with_defaults(QueueOptions(**_FEATURE_DEFAULTS | overflow)).with_max_retry_delay_raised(self)
+        return QueueOptions(**_FEATURE_DEFAULTS | overflow | self.specified()).with_max_retry_delay_raised(self)
 
     def with_max_retry_delay_raised(self, requested: "QueueOptions") -> "QueueOptions":
         """Return these options with a default `retry_delay_max_ms` increased to at least `retry_delay_ms`.
