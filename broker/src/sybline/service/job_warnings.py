@@ -15,6 +15,7 @@ from sybline.state_machine.reads.statistics import QueueStats
 from sybline.telemetry.work_metrics import is_for_delays
 
 SAMPLE_MESSAGES: Final = 2_000  # For each queue and kind of warning. Reading them takes about 40 ms.
+_SAMPLED_IN_ALL: Final = 10_000  # Many queues share this, so that the call's time suffices for all of them.
 _LONG_FACTOR: Final = 3  # Times the p95 of the last hour.
 _LONG_MS_MIN: Final = 10_000
 _LONG_WITHOUT_RUNS_MS: Final = 300_000
@@ -44,8 +45,9 @@ class _Sample(NamedTuple):
 class WarningFinder:
     """Examines queues for one call. The caller has checked the permissions."""
 
-    def __init__(self, services: MemberServices, call: Call) -> None:
+    def __init__(self, services: MemberServices, call: Call, queues: int) -> None:
         self._services, self._call = services, call
+        self._sample_size = min(SAMPLE_MESSAGES, _SAMPLED_IN_ALL // max(1, queues))
 
     async def examine(self, name: str, p95_ms: dict[str, int]) -> list[JobWarning]:
         """Return the warnings of a queue. `p95_ms` has the run time of each job name that has one."""
@@ -68,7 +70,7 @@ class WarningFinder:
         scan, rows = Scan(self._services.scanner, self._call, queue.name), list[list[str]]()
         async for matches in scan.slices(MessageFilter(states=frozenset(states)), _FIELDS):
             rows += [each.values for each in matches]
-            if len(rows) >= SAMPLE_MESSAGES:
+            if len(rows) >= self._sample_size:
                 break
         return _Sample(rows, scan.is_complete)
 

@@ -169,6 +169,15 @@ async def test_failed_jobs_are_found_behind_a_routing_key(api, broker, typed, le
     assert (await read(typed, "retry --all"))["changed"] == total(api, "actors") == 1
 
 
+async def test_summary_of_many_jobs_does_not_wait_for_its_scans(broker, typed, monkeypatch):
+    await send(broker, "shop", "a")
+    monkeypatch.setattr(job_summary, "_SCANNED_FULLY_MAX", 0)
+    monkeypatch.setattr(job_summary, "_SCANNING_S", 0)
+    [shop] = [each for each in (await read(typed, ""))["queues"] if each["queue"] == "shop"]
+    assert (shop["waiting"], shop["retrying_is_exact"]) == (1, False)
+    assert (await read(typed, "shop"))["queues"][0]["retrying_is_exact"]
+
+
 async def test_partial_answers_say_so(broker, typed, monkeypatch):
     monkeypatch.setattr(job_queues, "_EXAMINED_MAX", 2)
     for each in "abc":

@@ -20,7 +20,7 @@ from sybline.telemetry.job_counts import Minute
 from sybline.v1 import queues_pb2 as pb
 
 _NAMED_QUEUES_MAX: Final = 3
-_EXAMINING_S: Final = 2.0
+_EXAMINING_S: Final = 1.0
 _GAP_TEXTS: Final = {
     "first_count": "The figures of {queues} cover only the last {age}.",
     "member_missing": "Member {member} has not reported, so the jobs that it delivered are missing.",
@@ -61,7 +61,10 @@ class JobFigureMethods:
 
     async def _add_warnings(self, call: Call, by_queue: dict[str, dict[str | None, pb.JobFigures]]) -> list[str]:
         """Add warnings to the jobs, and jobs that have only warnings. Return the queues that were not examined."""
-        finder, left = WarningFinder(self._services, call), list[str]()
+        machine = self._api_context.machine()
+        keys = filter(machine.queue_number, map(call.caller.queue_key, by_queue))
+        filled = sum(machine.count_messages(each) > 0 for each in keys)
+        finder, left = WarningFinder(self._services, call, filled), list[str]()
         ends_s = max(call.remaining_s() - _EXAMINING_S, call.remaining_s() / 2)
         for queue, jobs in by_queue.items():
             if call.remaining_s() < ends_s:

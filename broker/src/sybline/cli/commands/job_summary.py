@@ -1,5 +1,7 @@
 """`sybline jobs` alone: each job queue with its jobs by state, its workers, and the member's reasons why they wait."""
 
+import asyncio
+import contextlib
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -14,7 +16,8 @@ from sybline.util.shell import flag_words
 from sybline.util.text import escape_controls, format_count
 from sybline.v1 import queues_pb2 as pb
 
-_SCANNED_MAX: Final = 10_000  # After this many jobs, no further queue is scanned for retries.
+_SCANNED_FULLY_MAX: Final = 2_500  # With more jobs than this, the scans for retries end after `_SCANNING_S`.
+_SCANNING_S: Final = 0.2
 _JOBS_PER_CALL: Final = 250  # The cost of a scan's call, in jobs.
 _QUEUES_SHOWN: Final = 25
 _QUEUES_EXPLAINED: Final = 10
@@ -85,12 +88,16 @@ async def _explain(selection: JobSelection, queue: pb.Queue) -> pb.Queue:
 
 async def _count_retries(selection: JobSelection, queues: Sequence[pb.Queue]) -> dict[str, Retries]:
     """Scan the smallest queues first, since only these scans make the summary slow."""
-    found, left = {}, _SCANNED_MAX
-    for queue in sorted(filter(job_queues.count_due_or_later, queues), key=job_queues.count_due_or_later):
-        if left > 0:
-            with selection.noting(queue.name):
-                found[queue.name] = await job_queues.count_retries(selection.jobs.call, queue)
-        left -= job_queues.count_due_or_later(queue) + _JOBS_PER_CALL
+    found, size = {}, job_queues.count_due_or_later
+    queues = sorted(filter(size, queues), key=size)
+    is_unlimited = (
+        selection.jobs.arguments.name or sum(size(each) + _JOBS_PER_CALL for each in queues) <= _SCANNED_FULLY_MAX
+    )
+    with contextlib.suppress(TimeoutError):  # The summary marks the counts that it has not corrected.
+        async with asyncio.timeout(None if is_unlimited else _SCANNING_S):
+            for queue in queues:
+                with selection.noting(queue.name):
+                    found[queue.name] = await job_queues.count_retries(selection.jobs.call, queue)
     return found
 
 
