@@ -17,6 +17,8 @@ BENCH.commits = tests.bench.peers.commits $(RELEASE)
 BENCH.connections = tests.bench.connection_storm $(if $(CLIENTS),--clients $(CLIENTS))
 ## the wait of short Celery tasks beside long ones in a rolling restart, with one drain turn and with three; about 7 minutes
 BENCH.drain = tests.bench.drain
+## each feature through each interface at two sizes, beside RabbitMQ, about 5 minutes (needs Chromium); takes parts, SEED=n, RELEASE=commit
+BENCH.features = tests.bench.features $(if $(SEED),--seed $(SEED)) $(if $(RELEASE),--commit $(RELEASE)) $(if $(PARTS),--only $(PARTS))
 ## the accuracy and the cost of flow control and unique jobs, about 12 minutes (needs Go and micromamba); parts: rates idle fairness fleet million unique keys tenants held
 BENCH.flow = tests.bench.flow_control $(PARTS)
 ## the confirms of one virtual host while another one floods, beside RabbitMQ

@@ -29,17 +29,17 @@ BURST: Final = 500  # A tenant sends this many tasks in a row.
 PREFETCH: Final = 2_000
 SEED: Final = 1
 QUIET_S: Final = 3.0
-_ID: Final = str(uuid.UUID(int=0))
-_GROUP: Final = "tenant-0000"
+TASK_ID: Final = str(uuid.UUID(int=0))
+GROUP: Final = "tenant-0000"
 _IN_EACH_BODY: Final = b'"callbacks"'
 
 
-def _encode_task(queue: str, name: str) -> bytes:
+def encode_task(queue: str, name: str) -> bytes:
     """Return the frames that Celery sends for a task, with placeholders for its id and its group."""
     task = Celery(set_as_current=False).amqp.as_task_v2(
-        _ID, name, (4711,), {"customer": 4711}, root_id=_ID, reply_to="r" * 36
+        TASK_ID, name, (4711,), {"customer": 4711}, root_id=TASK_ID, reply_to="r" * 36
     )
-    headers = {**task.headers, "timelimit": [None, None], "x-sybline-group": _GROUP}
+    headers = {**task.headers, "timelimit": [None, None], "x-sybline-group": GROUP}
     properties = {"content_type": "application/json", "content_encoding": "utf-8", "delivery_mode": 2, "priority": 0}
     body, encoded = (
         json.dumps(task.body).encode(),
@@ -50,12 +50,12 @@ def _encode_task(queue: str, name: str) -> bytes:
 
 
 def _bursts(queue: str, tasks: int) -> Iterator[bytes]:
-    rng, templates = random.Random(SEED), [_encode_task(queue, name) for name in NAMES]
+    rng, templates = random.Random(SEED), [encode_task(queue, name) for name in NAMES]
     for first in range(0, tasks, BURST):
         group = b"tenant-%04d" % (int(rng.paretovariate(0.5)) % TENANTS)
-        own = [each.replace(_GROUP.encode(), group) for each in templates]
+        own = [each.replace(GROUP.encode(), group) for each in templates]
         numbers = range(first, min(first + BURST, tasks))
-        yield b"".join(rng.choice(own).replace(_ID.encode(), _id_of(number).encode()) for number in numbers)
+        yield b"".join(rng.choice(own).replace(TASK_ID.encode(), _id_of(number).encode()) for number in numbers)
 
 
 def _id_of(number: int) -> str:
