@@ -17,6 +17,7 @@ _TYPE_CHARACTERS_MAX: Final = 100
 _CLASS: Final = re.compile(r"(?:[\w<>]+\.)*(?:(?=[A-Z]\w*[a-z]{2})\w+|[A-Za-z_$]+)(?=: |:?$|\()", re.MULTILINE)
 _QUOTED: Final = re.compile(r"""(?<!\w)(?:'[^']*'|"[^"]*")""")
 _VARYING: Final = re.compile(r"[\d@/]")  # In an id, an address or a path.
+_NUMBER: Final = re.compile(r"\d[^a-df-z]*")  # A header may store it in binary. A UUID is nearly never one.
 
 
 def classify_error(text: str) -> str:
@@ -52,6 +53,7 @@ class LooseSearch:
     def __init__(self, words: Sequence[str], *, job: str = "", group: str = "", error: str = "") -> None:
         self._job, self._group, self._error = job.casefold(), group.casefold(), error
         self._words = [_compile_word(each.casefold()) for each in words]
+        self._numbers = [_compile_word(each) for each in map(str.casefold, words) if _NUMBER.fullmatch(each)]
         self._has_call_syntax = any("=" in each or "(" in each for each in words)
 
     def accepts(self, content: MessageContent, error: str) -> bool:
@@ -72,7 +74,7 @@ class LooseSearch:
                 return True
         # Decoding headers is slow, and the stored form also has their names.
         stored = content.stored_headers.decode(errors="replace").casefold()
-        if not all(each.search(stored) or each.pattern[0].isdigit() for each in missing):
+        if not all(each.search(stored) or each in self._numbers for each in missing):
             return False
         values = "\n".join(read_header_set(content.stored_headers).texts.values()).casefold()
         return all(each.search(values) for each in missing)
