@@ -21,6 +21,11 @@ from tests.unit.operator.topology_world import World
 
 BODY = "x" * 200
 IN_SCRATCH = f"--vhost {SCRATCH}"
+# A long search pauses until its user presses the button.
+_SHOWS = """text => {
+  [...document.querySelectorAll("button")].find((each) => each.textContent === "Search on" && !each.hidden)?.click();
+  return document.querySelector("main")?.textContent.includes(text);
+}"""
 
 
 class Feature(NamedTuple):
@@ -93,8 +98,7 @@ def page(path: str, text: Callable[[Inputs], str]) -> Callable[[Scene], Awaitabl
     async def load(scene: Scene) -> bool:
         async with await scene.browser.new_page() as tab:
             await tab.goto(path.format(scene.inputs))
-            shows = "text => document.querySelector('main')?.textContent.includes(text)"
-            while not await tab.evaluate(shows, text(scene.inputs)):
+            while not await tab.evaluate(_SHOWS, text(scene.inputs)):
                 await asyncio.sleep(0.03)
         return True
 
