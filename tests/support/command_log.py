@@ -81,6 +81,7 @@ from sybline.state_machine.commands import (
     MarkHeld,
     MergeJobRuns,
     Nack,
+    NackUnsent,
     NackWithError,
     NewRole,
     OpenIdentitySession,
@@ -391,6 +392,8 @@ class CommandLog:
             return MarkHeld(caller, queue, tuple((each.position, LEASE_MS * 2) for each in ranges))
         if type(command) is Nack and not number and self._machine.version >= MarkEnding.since:
             return MarkEnding(caller, queue, ranges, is_unstarted=True, is_unstored=True)
+        if getattr(command, "undelivered", False) and number == 1 and self._machine.version >= NackUnsent.since:
+            return NackUnsent(*structs.astuple(command))
         if kind is None or not number or self._machine.version < kind.since:
             return command
         return kind(*structs.astuple(command), f"Error: {number}")

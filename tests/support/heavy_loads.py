@@ -337,6 +337,7 @@ def small_commands_in_a_large_cluster(log, size):
         log.apply(c.Reschedule(root, "q", (), 1))
         log.apply(c.FreeUniqueKeys(root, "q", ()))
         log.apply(c.MarkHeld(root, "q", ()))
+        log.apply(c.NackUnsent(root, "q", (), undelivered=True))
         log.apply(c.MarkEnding(root, "q", (), is_unstarted=True, is_unstored=True))
         log.apply(c.EnqueueBatch((single, single, single)))
         ids = log.fetch(root, "q")

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from sybline import limits
 from sybline.clock import Clock
+from sybline.delivery import lookahead
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
 from sybline.delivery.cutting import Settling, split_by_messages
 from sybline.delivery.fetch import Fetch
@@ -30,6 +31,7 @@ from sybline.state_machine.commands import (
     LeaseMessages,
     MarkEnding,
     Nack,
+    NackUnsent,
     PositionRange,
     Reject,
 )
@@ -144,6 +146,7 @@ class Consumer:
         self.unacked = 0
         self._shared: SharedCredit | None = None
         self._reserved = 0
+        self._ahead: lookahead.Lookahead | None = None  # Only a worker has one. Its messages take no credit.
         self._lease_max = BATCH_WEIGHT_MAX  # Messages that make about that many ranges, judging by the last lease.
         self._pace = _ProcessingRateEstimate(clock)
         self._has_asked = False
@@ -209,7 +212,10 @@ class Consumer:
         if self._machine().active_consumer(self.key) not in (None, self.holder.consumer):
             return 0
         # Once an ack is committed, a limit on unacked messages lets the next one through.
-        expected = self._multiplexer.scheduler.count_leasable(self.key) + self.unsettled_ranges
+        expected = self.unsettled_ranges if self._shared and self._shared.has_order else 0
+        expected += self._multiplexer.scheduler.count_leasable(self.key)
+        if self._ahead is not None:
+            expected += self._ahead.messages + self._ahead.requested
         return max(0, min(expected, self.credit - self._reserved))
 
     def _free_shared_credit(self) -> None:
@@ -278,6 +284,8 @@ class Consumer:
 
     def schedule_if_ready(self) -> None:
         """Register with the scheduler, if this consumer can accept messages."""
+        if self._ahead is not None and self._ahead.messages:
+            self._pass_on_leased(self._ahead)
         if self.wants_more() and not self._enter_standby_if_inactive():
             self._multiplexer.scheduler.register_waiting_consumer(self.key, self)
 
@@ -297,7 +305,12 @@ class Consumer:
 
     def wants_more(self) -> bool:
         """Return whether another lease command may be proposed now."""
-        if self.credit <= self._reserved or self._leases or self._pause or self.is_withheld or not self._is_leasing:
+        if self._leases or self._pause or self.is_withheld or not self._is_leasing:
+            return False
+        return self._has_room() or self._count_wanted_ahead() > 0
+
+    def _has_room(self) -> bool:
+        if self.credit <= self._reserved or (self._ahead is not None and self._ahead.is_used):
             return False
         # The remaining byte credit is known only after the last lease has been sent.
         return self.credit_bytes is None or (self.credit_bytes > 0 and not self._reserved and not self._is_sending)
@@ -306,24 +319,35 @@ class Consumer:
         """Reserve credit and return the lease command; see `LeaseRequester`."""
         if not self.wants_more() or not self.check_access() or self._enter_standby_if_inactive():
             return None
+        if not self._has_room():
+            return self._request_ahead(share)
         if not (self.unacked or self._reserved):
             share = max(share, min(available, self._pace.messages_per_lease))
             self._pace.on_lease_requested()
         amount = min(share, self.credit - self._reserved, self._lease_max, limits.FETCH_AMOUNT_MAX)
         if self._shared is not None and not (amount := self._shared.take(self, amount)):
-            return None
+            return self._request_ahead(share)
         self._reserved += amount
         self._has_asked = True
         bytes_max = LEASE_BYTES if self.credit_bytes is None else min(LEASE_BYTES, self.credit_bytes)
+        return self._build_lease(amount, bytes_max)
+
+    def _build_lease(self, amount: int, bytes_max: int) -> LeaseMessages:
         login = b"" if self._has_session else self.login.consumer
         lease_ms = min(LEASE_MS, self.timeout_ms or LEASE_MS) if self.adapter_timeout_ms is None else LEASE_MS
         return LeaseMessages(self.holder, self.queue, amount, bytes_max, lease_ms, login=login)
 
     def on_lease(self, amount: int, outcome: Outcome) -> None:
         """Handle the outcome of a lease command; see `LeaseRequester`."""
-        self._reserved -= amount
+        if (ahead := self._ahead) is not None and ahead.requested:
+            ahead.requested = 0
+        else:
+            ahead, self._reserved = None, self._reserved - amount
         if type(outcome) is Leased:
-            if outcome.deliveries:
+            if outcome.deliveries and ahead is not None:
+                ahead.add(outcome.deliveries)
+                self.schedule_if_ready() if self._is_leasing else self._return_unsent()
+            elif outcome.deliveries:
                 messages = sum([each.count for each in outcome.deliveries])
                 self.credit -= messages
                 self._lease_max = BATCH_WEIGHT_MAX * messages // len(outcome.deliveries)
@@ -345,6 +369,41 @@ class Consumer:
         if type(outcome) is not Leased or outcome.deliveries or self.is_draining:
             self._on_change()
 
+    # --- leasing ahead (T-18) ---
+    def _may_use_lookahead(self) -> bool:
+        """An order of queues is decided when a slot becomes free. Byte credit must cover whatever is leased ahead."""
+        has_bytes = self.credit_bytes is None or (self.credit_bytes >= LEASE_BYTES and not self._is_sending)
+        return has_bytes and not (self._shared and self._shared.has_order) and self._machine().may_lease_ahead(self.key)
+
+    def _count_wanted_ahead(self) -> int:
+        """Only a backlog is leased ahead, so the next job of a steady flow still goes to a worker with a free slot."""
+        if self._ahead is None or self._reserved or not (wanted := self._ahead.count_wanted()):
+            return 0
+        backlog = self._multiplexer.scheduler.count_leasable(self.key) if self._may_use_lookahead() else 0
+        return min(wanted, backlog // 2)
+
+    def _request_ahead(self, share: int) -> LeaseMessages | None:
+        if self._ahead is None or not (amount := min(self._count_wanted_ahead(), share // 2, self._lease_max)):
+            return None
+        self._ahead.requested = amount
+        return self._build_lease(amount, lookahead.LEASE_BYTES)
+
+    def _pass_on_leased(self, ahead: lookahead.Lookahead) -> None:
+        messages = min(self.credit, ahead.messages)
+        if messages <= 0 or self._leases or self.is_withheld or not self._may_use_lookahead():
+            return
+        if self._shared is None or (messages := self._shared.take(self, messages, is_leased=True)):
+            self.credit -= messages
+            self.unacked += messages
+            self._leases.append(ahead.take(messages))
+            # The adapter may be in the middle of sending earlier ones.
+            asyncio.get_running_loop().call_soon(lambda: self._on_change())  # noqa: PLW0108 - `close` replaces it
+
+    def _return_unsent(self) -> None:
+        if self._ahead is not None and (ranges := merge_ranges(self._ahead.take_all()) if self._ahead.messages else ()):
+            self._buffer_settlement((), (NackUnsent(self.holder, self.queue, ranges, undelivered=True),), len(ranges))
+            self._pause_leasing()  # Until that is committed, a lease could overtake them (O-5).
+
     def _pause_leasing(self) -> None:
         self._pause = self._pause or asyncio.get_running_loop().call_later(RETRY_S, self._resume_leasing)
 
@@ -363,6 +422,8 @@ class Consumer:
 
     def notify_cancelled(self, notice: CancelledLeases) -> None:
         """Have the adapter pass a notice on, if the worker understands it."""
+        if self._ahead is not None:
+            self._ahead.discard(set(notice.ids))
         if self.cannot_stop is not None:
             self.cancelled.append(notice)
             self._on_change()
@@ -402,17 +463,26 @@ class Consumer:
         self.unacked = max(0, self.unacked - messages)
         if not self.unacked:
             self._pace.on_idle()
+        if self._ahead is not None:
+            self._ahead.note_ended(messages)
+        elif self.cannot_stop is not None and self._machine().may_lease_ahead(self.key):
+            self._ahead = lookahead.Lookahead(self._clock, self._return_unsent)
         self._free_shared_credit()
         if not self._has_session:  # It has never leased a message.
             self.too_late += messages - sum(each.count for each in self._machine().deleted_among(self.key, ranges))
             self.settled_tag = tag
             self._on_change()
             return
+        if self._multiplexer.jobs.running:
+            self._multiplexer.jobs.note_ended(self.key, self.holder.consumer, merge_ranges(list(ranges)))
+        self._tag = tag
+        self._buffer_settlement(acked, others, len(ranges))
+
+    def _buffer_settlement(self, acked: Sequence[PositionRange], others: Sequence[Nack | Reject], ranges: int) -> None:
         if not (self._acked or self._others):
             self._multiplexer.defer(self._submit_settlement)
-        self._tag = tag
         self._acked += acked
-        self.unsettled_ranges += len(ranges)
+        self.unsettled_ranges += ranges
         if others:
             self._others += others
             self._multiplexer.request_flush()  # Another consumer may be waiting for these messages.
@@ -481,12 +551,14 @@ class Consumer:
     def stop_leasing(self) -> None:
         """Propose no more lease commands. Acks and nacks are still accepted."""
         self._is_leasing = False
+        self._return_unsent()
         self._multiplexer.scheduler.withdraw(self.key, self)
         self._multiplexer.scheduler.register_standby(self.key, self.holder.consumer, None)
 
     def drain(self) -> None:
         """Stop leasing, and have the protocol handler ask the client to reopen its consumer."""
         self._is_leasing, self.is_draining = False, True  # The scheduler drops it when its turn comes.
+        self._return_unsent()
         self._on_change()
 
     @property

@@ -79,6 +79,7 @@ class _Run(Struct, gc=False):
     history: int
     is_resumable: bool  # Another member may take it over, so only a committed command ends it here (T-16).
     record: RunRecord | None = None
+    ended_s: float | None = None  # When its ack, nack or reject arrived, if that waits for a commit to share.
 
 
 class JobReader(Protocol):
@@ -219,6 +220,14 @@ class JobCounter:
         return jobs.names[key]
 
     # --- outcomes ---
+    def note_ended(self, queue: QueueKey, holder: bytes, ranges: Sequence[PositionRange]) -> None:
+        """Stop the clocks of the runs in these sorted ranges."""
+        if runs := self.running.get((queue, holder)):
+            now_s = self._clock.monotonic_s()
+            for position in _list_candidates(ranges, runs):
+                if (run := runs.get(position)) is not None:
+                    run.ended_s = now_s
+
     def watch_settlement(self, command: Ack | Nack | Reject, on_outcome: OnOutcome) -> OnOutcome:
         """End the runs that a command names, and return its callback.
 
@@ -241,7 +250,7 @@ class JobCounter:
                         self._end(run, run.acked, _ACK_ERRORS[run.acked])
                     else:
                         self._end(run, FAILED if is_reject else run.nacked, getattr(command, "error", ""))
-                    observe(run.totals, RUN, int((now_s - run.began_s) * 1000))
+                    observe(run.totals, RUN, int(((run.ended_s or now_s) - run.began_s) * 1000))
 
     def _end(self, run: _Run, outcome: int, error: str) -> None:
         run.totals[outcome] += 1
@@ -320,6 +329,8 @@ class JobCounter:
             if record.error:
                 outcome, error = FAILED, record.error
             record.outcome, record.error, record.ended_ms = _OUTCOMES[outcome], error, self.recorder.now_ms()
+            if run.ended_s is not None:
+                record.ended_ms -= int((self._clock.monotonic_s() - run.ended_s) * 1000)
             record.started_ms = min(record.started_ms, record.ended_ms)  # It may end before its eta.
             self.recorder.add(run.history, record)
 

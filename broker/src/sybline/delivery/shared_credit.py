@@ -3,6 +3,7 @@
 import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final, Protocol
 
 _SLOTS_MAX: Final = 2**32 - 1  # The list of connections can show no more, but an AMQP argument can be larger.
@@ -51,6 +52,10 @@ class SharedCredit:
             self.on_credit_freed()
 
     @property
+    def has_order(self) -> bool:
+        return bool(self._ranks)
+
+    @property
     def is_idle(self) -> bool:
         """Return whether a worker has set its slots, and neither holds nor awaits a message."""
         return bool(self.revision) and self._available_credit() == self.limit
@@ -64,13 +69,16 @@ class SharedCredit:
         self._holders.discard(sharer)
         self.on_credit_freed()
 
-    def take(self, sharer: CreditSharer, wanted: int) -> int:
-        """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order."""
+    def take(self, sharer: CreditSharer, wanted: int, *, is_leased: bool = False) -> int:
+        """Return how many messages a consumer may request. If any, it moves to the back of the round-robin order.
+
+        One whose messages are already leased asks before the others can, so it leaves them their turns.
+        """
         if self.limit is not None:
             if self._is_exhausted or (room := self._available_credit()) <= 0:
                 self._is_exhausted = True
                 return 0
-            if self._ranks and (room := room - self._count_kept_from(sharer)) <= 0:
+            if (self._ranks or is_leased) and (room := room - self._count_kept_from(sharer)) <= 0:
                 self._recheck = self._recheck or asyncio.get_running_loop().call_later(_RECHECK_S, self.on_credit_freed)
                 return 0
             self._sharers.move_to_end(sharer)
@@ -80,8 +88,11 @@ class SharedCredit:
 
     def _count_kept_from(self, sharer: CreditSharer) -> int:
         """Return the credit that is kept for the queues before that of a consumer."""
-        rank = self._ranks.get(sharer.queue, len(self._ranks))
-        earlier = [each for each in self._sharers if self._ranks.get(each.queue, rank) < rank]
+        if self._ranks:
+            rank = self._ranks.get(sharer.queue, len(self._ranks))
+            earlier = [each for each in self._sharers if self._ranks.get(each.queue, rank) < rank]
+        else:
+            earlier = list(takewhile(lambda each: each is not sharer, self._sharers))
         return sum([each.count_expected_messages() for each in earlier])
 
     def _available_credit(self) -> int:
@@ -99,5 +110,5 @@ class SharedCredit:
             self._recheck, self._is_exhausted = None, True
         if self._is_exhausted and (self.limit is None or self._available_credit() > 0):
             self._is_exhausted = False
-            for each in self._sharers:
+            for each in tuple(self._sharers):
                 each.schedule_if_ready()

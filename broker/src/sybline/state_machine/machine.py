@@ -162,6 +162,7 @@ _HANDLERS: dict[type[commands.Command], Handler] = {
     commands.Ack: acks.decide_ack,
     commands.Nack: acks.decide_nack,
     commands.Reject: acks.decide_reject,
+    commands.NackUnsent: acks.decide_nack,
     commands.NackWithError: acks.decide_nack,
     commands.RejectWithError: acks.decide_reject,
     commands.MarkEnding: endings.decide_mark_ending,

@@ -74,7 +74,8 @@ class Worker(TaskiqMiddleware):
 
     A broker is not told how many jobs the receiver may run. But the receiver asks for a job only when it has a free
     slot, so each request shows a lower bound, which becomes the prefetch. Short jobs would never fill the slots. So a
-    job keeps its slot until its ack is stored, and a little longer while the bound still rises.
+    job keeps its slot until its ack is stored, and a little longer while the bound still rises. That ends once the
+    receiver has had all its slots filled.
 
     Any further job may be a plain function. So the prefetch exceeds the `async def` jobs by at most the threads.
     """
@@ -90,6 +91,7 @@ class Worker(TaskiqMiddleware):
         self._unstarted: deque[Run] = deque()
         self._runs = self._acked_early = 0
         self._slots, self._threads = 1, PREFETCH_MAX
+        self._is_asked = self._knows_slots = False  # The first says that the receiver is waiting for a job.
         self._on_loop: set[Run] = set()  # The `async def` jobs, if the threads are a limit.
         self._failing: set[asyncio.Task[None]] = set()
 
@@ -108,7 +110,9 @@ class Worker(TaskiqMiddleware):
                 task_id = message.headers.get(TASKIQ.id)
                 self._unstarted.append(run := Run(message, task_id if isinstance(task_id, str) else None, self._slots))
                 self._runs += 1
+                self._is_asked = False
                 yield AckableMessage(data=message.body, ack=partial(self._end, run))
+                self._is_asked = True
                 if self._slots <= self._runs < PREFETCH_MAX:
                     self._slots = self._runs + 1
                     self._set_prefetch()
@@ -177,10 +181,14 @@ class Worker(TaskiqMiddleware):
             if not run.is_acked_early:
                 self._leave_loop(run)
             confirmation = self._settle(run, run.failure)
+        if self._knows_slots:
+            return
         with suppress(BrokerError):  # The client logs that, and keeps an ack for the member at which it resumes.
             await confirmation
-        if run.has_returned and self._slots > run.slots:
+        slots, is_full = self._slots, not self._is_asked and self._runs >= self._slots
+        if run.has_returned and (is_full or slots > run.slots):
             await asyncio.sleep(_PROBE_S)
+            self._knows_slots |= is_full and self._slots == slots
 
     def _settle(self, run: Run, failure: BaseException | None) -> Confirmation:
         return run.message.ack() if failure is None else run.message.reject(error=self.broker.describe(failure))

@@ -212,6 +212,13 @@ def schedule_is_announced_and_paused(log):
 
 
 @case
+def job_that_was_leased_ahead_returns(log):
+    log.queue("q")
+    log.send("q")
+    log.do(c.NackUnsent(log.root, "q", ranges_of(log.fetch(log.root, "q")), undelivered=True))
+
+
+@case
 def discarded_job_returns_its_token(log):
     log.queue("q", rate_limit=1, rate_burst=1)
     log.send("q")

@@ -17,6 +17,7 @@ from sybline.state_machine.commands.messages import (
     MarkEnding,
     MarkHeld,
     Nack,
+    NackUnsent,
     NackWithError,
     Reject,
     RejectWithError,
@@ -55,6 +56,7 @@ ConsumerCommand: TypeAlias = (
     | Nack
     | Reject
     | NackWithError
+    | NackUnsent
     | RejectWithError
     | FreeUniqueKeys
     | MarkHeld

@@ -14,6 +14,7 @@ from sybline.state_machine.versions import (
     HELD_JOBS,
     JOB_ENDINGS,
     KEYS_FREED_BEFORE_ACKS,
+    LOOKAHEAD,
     MOVED_MESSAGES,
     NUMBERED_PUBLISHES,
     RESUMED_CONSUMERS,
@@ -264,6 +265,13 @@ class NackWithError(Nack, frozen=True, tag=104):
     fields_since: ClassVar = {"error": ERROR_TEXTS}
 
 
+class NackUnsent(Nack, frozen=True, tag=109):
+    """Requeue messages that have not left their member, so that their lease does not count as a delivery (T-18)."""
+
+    since = LOOKAHEAD
+    fields_since: ClassVar = {}
+
+
 class RejectWithError(Reject, frozen=True, tag=105):
     """Like `NackWithError`, for a reject."""
 
@@ -353,6 +361,7 @@ MessageCommand: TypeAlias = (
     | Nack
     | Reject
     | NackWithError
+    | NackUnsent
     | RejectWithError
     | FreeUniqueKeys
     | MarkHeld

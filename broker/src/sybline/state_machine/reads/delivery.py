@@ -6,6 +6,7 @@ from itertools import groupby
 from msgspec import Struct, structs
 
 from sybline import limits
+from sybline.state_machine import versions
 from sybline.state_machine.accounts import listing
 from sybline.state_machine.commands import Caller, PositionRange
 from sybline.state_machine.queues import options, peeking
@@ -89,6 +90,15 @@ class DeliveryReads:
             return None
         ready = found.ready if found.turns is None else found.deliverable
         return LeaseSupply(ready, found.read_only_counters.delivered, found.announced, found.throttle is not None)
+
+    def may_lease_ahead(self, queue: QueueKey) -> bool:
+        """Return whether a queue has jobs, and nothing but a free slot decides when one of them starts (T-18)."""
+        found = self._state.queues.get(queue)
+        if found is None or not found.has_job_defaults or self._state.version < versions.LOOKAHEAD:
+            return False
+        own = found.options
+        is_limited = own.paused or own.rate_limit or own.max_unacked or own.group_max_unacked < limits.JOB_GROUP_UNACKED
+        return not (is_limited or found.group_limits or own.single_active_consumer or isolation.has_suspects(found))
 
     def allowed_deliveries(self, queue: QueueKey, now_ms: int) -> DeliveryAllowance:
         """Return what the flow control of an existing queue allows at this log time."""

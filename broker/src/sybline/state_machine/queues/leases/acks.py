@@ -17,6 +17,7 @@ from sybline.state_machine.commands import (
     Ack,
     FreeUniqueKeys,
     Nack,
+    NackUnsent,
     NackWithError,
     PositionRange,
     Reject,
@@ -276,6 +277,8 @@ def _decide_requeue_undelivered(state: State, command: Nack) -> Decision:
         for span in classified.leased:
             queue.end_lease(span)
             span.holder = b""
+            if type(command) is NackUnsent:
+                span.acquired_count -= 1
             requeuing.requeue(state, queue, span)
         return Done()
 
