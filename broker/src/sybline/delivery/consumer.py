@@ -369,7 +369,7 @@ class Consumer:
         if type(outcome) is not Leased or outcome.deliveries or self.is_draining:
             self._on_change()
 
-    # --- leasing ahead (T-18) ---
+    # --- leasing ahead (T-19) ---
     def _may_use_lookahead(self) -> bool:
         """An order of queues is decided when a slot becomes free. Byte credit must cover whatever is leased ahead."""
         has_bytes = self.credit_bytes is None or (self.credit_bytes >= LEASE_BYTES and not self._is_sending)
@@ -397,7 +397,7 @@ class Consumer:
             self.unacked += messages
             self._leases.append(ahead.take(messages))
             # The adapter may be in the middle of sending earlier ones.
-            asyncio.get_running_loop().call_soon(lambda: self._on_change())  # noqa: PLW0108 - `close` replaces it
+            asyncio.get_running_loop().call_soon(self._on_change)
 
     def _return_unsent(self) -> None:
         if self._ahead is not None and (ranges := merge_ranges(self._ahead.take_all()) if self._ahead.messages else ()):

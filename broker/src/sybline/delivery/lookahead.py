@@ -1,4 +1,4 @@
-"""The jobs that a member leases ahead for a worker, so that a free slot does not wait for a commit (T-18, ADR-0083).
+"""The jobs that a member leases ahead for a worker, so that a free slot does not wait for a commit (T-19, ADR-0082).
 
 They stay on the member until the worker has credit. So the worker never holds a job that it cannot start.
 """

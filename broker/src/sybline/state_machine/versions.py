@@ -165,7 +165,7 @@ BATCHED_UNBINDS: Final = 12  # A batch of changes can unbind a queue from a rout
 RESULTS: Final = 12  # The cluster keeps the results of jobs (ADR-0081).
 CANCELLED_JOBS: Final = 12  # A cancellation applies to a job's messages, and to its later retries and links (F-27).
 LOG_GAPS: Final = 12  # A recovery marks the gaps in the log, and the replay keeps the messages in doubt (C-12).
-LOOKAHEAD: Final = 12  # A member leases jobs ahead for a worker, and can return them as undelivered (T-18).
+LOOKAHEAD: Final = 12  # A member leases jobs ahead for a worker, and can return them as undelivered (T-19).
 SPLIT_ROUTES_KEEP_KEYS: Final = 12  # A change of options gives no waiting copy the empty routing key (D-12).
 REDRIVEN_FAILURES: Final = 12  # A redriven message remembers its failed attempts, only for listings (D-7).
 

@@ -1,4 +1,4 @@
-"""The jobs that a member leases ahead for a fast worker (T-18). The member's clock moves only when a test says so."""
+"""The jobs that a member leases ahead for a fast worker (T-19). The member's clock moves only when a test says so."""
 
 import pytest
 

@@ -266,7 +266,7 @@ class NackWithError(Nack, frozen=True, tag=104):
 
 
 class NackUnsent(Nack, frozen=True, tag=109):
-    """Requeue messages that have not left their member, so that their lease does not count as a delivery (T-18)."""
+    """Requeue messages that have not left their member, so that their lease does not count as a delivery (T-19)."""
 
     since = LOOKAHEAD
     fields_since: ClassVar = {}

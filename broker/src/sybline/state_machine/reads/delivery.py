@@ -92,7 +92,7 @@ class DeliveryReads:
         return LeaseSupply(ready, found.read_only_counters.delivered, found.announced, found.throttle is not None)
 
     def may_lease_ahead(self, queue: QueueKey) -> bool:
-        """Return whether a queue has jobs, and nothing but a free slot decides when one of them starts (T-18)."""
+        """Return whether a queue has jobs, and nothing but a free slot decides when one of them starts (T-19)."""
         found = self._state.queues.get(queue)
         if found is None or not found.has_job_defaults or self._state.version < versions.LOOKAHEAD:
             return False
