@@ -5,7 +5,7 @@
 name: sybline
 
 x-member: &member
-  image: &image sybline:0.11.0
+  image: &image sybline:0.12.0
   restart: unless-stopped
   stop_grace_period: 30s
   healthcheck:  # readiness instead of the image's liveness check, so that `up --wait` returns when there is a leader

@@ -34,7 +34,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, seccompProfile: {type: RuntimeDefault}}
       initContainers:
         - name: publish
-          image: sybline:0.11.0
+          image: sybline:0.12.0
           args: [publish, invoices, first invoice]
           envFrom: &login
             - secretRef: {name: billing}
@@ -44,7 +44,7 @@ spec:
             capabilities: {drop: [ALL]}
       containers:
         - name: worker
-          image: sybline:0.11.0
+          image: sybline:0.12.0
           command:
             - python
             - -c

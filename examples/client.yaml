@@ -16,7 +16,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, seccompProfile: {type: RuntimeDefault}}
       initContainers:
         - name: publish
-          image: sybline:0.11.0
+          image: sybline:0.12.0
           args: [publish, --server=orders:2221, --ca=/etc/orders/ca.crt, --create, orders, one, two, three]
           env: &access
             - name: SYB_PASSWORD
@@ -29,7 +29,7 @@ spec:
             - {name: ca, mountPath: /etc/orders, readOnly: true}
       containers:
         - name: consume
-          image: sybline:0.11.0
+          image: sybline:0.12.0
           args: [consume, --server=orders:2221, --ca=/etc/orders/ca.crt, --count=3, orders]
           env: *access
           securityContext: *restricted

@@ -42,7 +42,7 @@ spec:
           - secret: {name: sensor, items: [{key: SYB_CA, path: ca.crt}]}
   containers:
     - name: sensor
-      image: sybline:0.11.0  # It has the AMQP client py-amqp.
+      image: sybline:0.12.0  # It has the AMQP client py-amqp.
       command:
         - python
         - -uc

@@ -19,7 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   podSelector:
@@ -47,7 +47,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   maxUnavailable: 1
@@ -66,7 +66,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 ---
 # Source: sybline-operator/templates/crd.yaml
@@ -142,7 +142,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.11.0
+        title: SyblineCluster 0.12.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2460,7 +2460,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.11.0
+        title: SyblineBackup 0.12.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2636,7 +2636,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.11.0
+        title: SyblineQueue 0.12.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -2768,14 +2768,14 @@ spec:
                 type: boolean
               maxMessages:
                 description: Maximum queue length, including scheduled messages, and by default unacked ones. Defaults to
-                  the cluster setting queues.messages.
+                  the cluster setting queues.max_messages.
                 type: integer
                 format: int64
                 minimum: 1
                 maximum: 4294967295
               maxBytes:
                 description: Maximum total size of the message bodies, such as 1Gi; 0 means no limit. Defaults to the cluster
-                  setting queues.bytes.
+                  setting queues.max_bytes.
                 x-kubernetes-int-or-string: true
                 anyOf:
                 - type: integer
@@ -2785,7 +2785,7 @@ spec:
                 pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
               maxAttempts:
                 description: Failed attempts until a message is dead-lettered; 0 means no limit. Defaults to the cluster setting
-                  queues.deliveries.
+                  queues.max_attempts.
                 type: integer
                 format: int64
                 minimum: 0
@@ -3194,7 +3194,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.11.0
+        title: SyblineUser 0.12.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3545,7 +3545,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.11.0
+        title: SyblineVhost 0.12.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3767,7 +3767,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.11.0
+        title: SyblineExchange 0.12.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3983,7 +3983,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.11.0
+        title: SyblineBinding 0.12.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4186,7 +4186,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.11.0
+        title: SyblinePolicy 0.12.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:
@@ -4343,7 +4343,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -4368,7 +4368,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -4389,7 +4389,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4437,7 +4437,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4462,7 +4462,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [apiextensions.k8s.io]
@@ -4484,7 +4484,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [sybline.io]
@@ -4574,7 +4574,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator-crds-sybline-system}
 subjects:
@@ -4589,7 +4589,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: sybline-operator}
 subjects:
@@ -4604,7 +4604,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 rules:
   - apiGroups: [coordination.k8s.io]
@@ -4624,7 +4624,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sybline-operator-lease}
 subjects:
@@ -4640,7 +4640,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -4659,7 +4659,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   selector:
@@ -4677,7 +4677,7 @@ metadata:
   labels:
     app.kubernetes.io/name: sybline-operator
     app.kubernetes.io/instance: sybline-operator
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     app.kubernetes.io/managed-by: kubectl
 spec:
   replicas: 2
@@ -4695,7 +4695,7 @@ spec:
         app.kubernetes.io/instance: sybline-operator
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
     spec:
       serviceAccountName: sybline-operator
       # A running reconcile finishes within its own timeouts. Then the Lease is released.
@@ -4725,7 +4725,7 @@ spec:
                     app.kubernetes.io/instance: sybline-operator
       containers:
         - name: operator
-          image: sybline-operator:0.11.0
+          image: sybline-operator:0.12.0
           imagePullPolicy: IfNotPresent
           args:
             - run
@@ -4734,7 +4734,7 @@ spec:
             - --log-level=info
             - --lease=sybline-operator
           env:
-            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.11.0"}
+            - {name: SYBLINE_OPERATOR_BROKER_IMAGE, value: "sybline:0.12.0"}
             - name: POD_NAME
               valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
             - name: POD_NAMESPACE
@@ -4822,7 +4822,7 @@ spec:
     # template counts, because `kubectl rollout undo` changes nothing else.
     - name: versions
       expression: >-
-        [object, oldObject].map(each, each == null ? '0.11.0'
+        [object, oldObject].map(each, each == null ? '0.12.0'
         : request.kind.kind == 'CustomResourceDefinition'
         ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue('0.0'))
         : request.kind.kind == 'Deployment'

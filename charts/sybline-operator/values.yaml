@@ -6,7 +6,7 @@ image:
   tag: ""              # empty: the version of the chart
   pullPolicy: IfNotPresent
 # Default for spec.image. After a change, restarts wait for an approval or a maintenance window.
-brokerImage: sybline:0.11.0
+brokerImage: sybline:0.12.0
 # Namespaces to watch, such as [shop, staging]. Each gets a Role. If empty, the operator watches all namespaces and has a
 # ClusterRole, so it may read and change every Secret whose name it knows. Set this if you share the Kubernetes cluster.
 watchNamespaces: []

@@ -14,7 +14,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: move
-          image: sybline:0.11.0
+          image: sybline:0.12.0
           args:
             - move
             - https://sybline@orders:15671

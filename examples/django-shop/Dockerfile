@@ -1,5 +1,5 @@
 # The broker's image has Python and the package sybline. An image of your own would install sybline[celery].
-FROM sybline:0.11.0
+FROM sybline:0.12.0
 USER root
 RUN pip install --no-cache-dir --disable-pip-version-check 'celery==5.7.*' 'django==6.1.*'
 COPY shop /app/shop

@@ -71,7 +71,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineCluster 0.11.0
+        title: SyblineCluster 0.12.0
         description: A replicated Sybline broker.
         type: object
         properties:
@@ -2388,7 +2388,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBackup 0.11.0
+        title: SyblineBackup 0.12.0
         description: A request for one backup now, to the location in the cluster's spec.backup. Deleting it never deletes
           a backup.
         type: object
@@ -2563,7 +2563,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineQueue 0.11.0
+        title: SyblineQueue 0.12.0
         description: A queue of a SyblineCluster, with its options and bindings.
         type: object
         properties:
@@ -2695,14 +2695,14 @@ spec:
                 type: boolean
               maxMessages:
                 description: Maximum queue length, including scheduled messages, and by default unacked ones. Defaults to
-                  the cluster setting queues.messages.
+                  the cluster setting queues.max_messages.
                 type: integer
                 format: int64
                 minimum: 1
                 maximum: 4294967295
               maxBytes:
                 description: Maximum total size of the message bodies, such as 1Gi; 0 means no limit. Defaults to the cluster
-                  setting queues.bytes.
+                  setting queues.max_bytes.
                 x-kubernetes-int-or-string: true
                 anyOf:
                 - type: integer
@@ -2712,7 +2712,7 @@ spec:
                 pattern: ^[0-9]+(k|M|G|T|Ki|Mi|Gi|Ti)?$
               maxAttempts:
                 description: Failed attempts until a message is dead-lettered; 0 means no limit. Defaults to the cluster setting
-                  queues.deliveries.
+                  queues.max_attempts.
                 type: integer
                 format: int64
                 minimum: 0
@@ -3120,7 +3120,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineUser 0.11.0
+        title: SyblineUser 0.12.0
         description: A user of a SyblineCluster, with its permissions, and a Secret for envFrom.
         type: object
         properties:
@@ -3470,7 +3470,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineVhost 0.11.0
+        title: SyblineVhost 0.12.0
         description: Declares one virtual host of a SyblineCluster.
         type: object
         properties:
@@ -3691,7 +3691,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineExchange 0.11.0
+        title: SyblineExchange 0.12.0
         description: Declares one exchange of a SyblineCluster.
         type: object
         properties:
@@ -3906,7 +3906,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblineBinding 0.11.0
+        title: SyblineBinding 0.12.0
         description: Declares one binding of a SyblineCluster.
         type: object
         properties:
@@ -4108,7 +4108,7 @@ spec:
       jsonPath: .metadata.creationTimestamp
     schema:
       openAPIV3Schema:
-        title: SyblinePolicy 0.11.0
+        title: SyblinePolicy 0.12.0
         description: Declares one policy of a SyblineCluster.
         type: object
         properties:

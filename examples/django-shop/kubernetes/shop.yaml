@@ -54,7 +54,7 @@ spec:
       initContainers:
         - &container
           name: migrate
-          image: django-shop:0.11.0
+          image: django-shop:0.12.0
           command: [flock, /database, django-admin, migrate, --run-syncdb]
           env:
             - name: AMQP_URL

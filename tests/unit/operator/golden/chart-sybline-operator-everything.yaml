@@ -98,7 +98,7 @@ spec:
         - --namespace=staging
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.11.0
+          value: sybline:0.12.0
         - name: POD_NAME
           valueFrom:
             fieldRef:

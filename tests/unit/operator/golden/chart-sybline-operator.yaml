@@ -566,7 +566,7 @@ spec:
         - --lease=release
         env:
         - name: SYBLINE_OPERATOR_BROKER_IMAGE
-          value: sybline:0.11.0
+          value: sybline:0.12.0
         - name: POD_NAME
           valueFrom:
             fieldRef:
@@ -577,7 +577,7 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: metadata.namespace
-        image: sybline-operator:0.11.0
+        image: sybline-operator:0.12.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           failureThreshold: 6
