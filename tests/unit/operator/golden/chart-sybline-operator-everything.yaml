@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-member
@@ -22,7 +22,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-operator
@@ -37,7 +37,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-overview
@@ -52,7 +52,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     grafana_dashboard: '1'
     team: shop
   name: release-dashboard-queue
@@ -65,7 +65,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: sybline-system
@@ -85,7 +85,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
         team: shop
     spec:
       containers:
@@ -187,7 +187,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: sybline-system
@@ -221,7 +221,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     release: prometheus
     team: shop
   name: release
@@ -244,7 +244,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     release: prometheus
     team: shop
   name: release
@@ -741,7 +741,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: shop
@@ -979,7 +979,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: staging
@@ -1217,7 +1217,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: shop
@@ -1237,7 +1237,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: staging
@@ -1257,7 +1257,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release-metrics
   namespace: sybline-system
@@ -1278,7 +1278,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release-scaler
   namespace: sybline-system
@@ -1302,7 +1302,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     team: shop
   name: release
   namespace: sybline-system

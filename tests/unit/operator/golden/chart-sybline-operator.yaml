@@ -5,7 +5,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release
 rules:
 - apiGroups:
@@ -241,7 +241,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release-crds-sybline-system
 rules:
 - apiGroups:
@@ -265,7 +265,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: sybline-plugin
 rules:
 - apiGroups:
@@ -355,7 +355,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: sybline-plugin-backups
 rules:
 - apiGroups:
@@ -393,7 +393,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
   name: syblineclusters-edit
 rules:
@@ -432,7 +432,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
   name: syblineclusters-view
 rules:
@@ -489,7 +489,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -507,7 +507,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release-crds-sybline-system
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -525,7 +525,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release
   namespace: sybline-system
 spec:
@@ -545,7 +545,7 @@ spec:
         app.kubernetes.io/instance: release
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: sybline-operator
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
     spec:
       affinity:
         podAntiAffinity:
@@ -654,7 +654,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release
   namespace: sybline-system
 spec:
@@ -683,7 +683,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release
   namespace: sybline-system
 spec:
@@ -700,7 +700,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release-lease
   namespace: sybline-system
 rules:
@@ -727,7 +727,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release-lease
   namespace: sybline-system
 roleRef:
@@ -746,7 +746,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release-metrics
   namespace: sybline-system
 spec:
@@ -766,7 +766,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release-scaler
   namespace: sybline-system
 spec:
@@ -787,7 +787,7 @@ metadata:
     app.kubernetes.io/instance: release
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: sybline-operator
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
   name: release
   namespace: sybline-system
 ---
@@ -842,7 +842,7 @@ spec:
       in docs/operations/upgrade.md
     reason: Forbidden
   variables:
-  - expression: '[object, oldObject].map(each, each == null ? ''0.11.0'' : request.kind.kind == ''CustomResourceDefinition''
+  - expression: '[object, oldObject].map(each, each == null ? ''0.12.0'' : request.kind.kind == ''CustomResourceDefinition''
       ? string(each.spec.versions[0].schema.openAPIV3Schema.?title.orValue(''0.0'')) : request.kind.kind == ''Deployment''
       ? string(each.spec.template.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')) : string(each.metadata.?labels[?''app.kubernetes.io/version''].orValue('''')))'
     name: versions
