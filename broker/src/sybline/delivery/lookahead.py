@@ -17,7 +17,7 @@ from sybline.state_machine.replies import Delivery
 
 LEASE_BYTES: Final = 256 * limits.KIB
 HOLD_S: Final = 0.05  # A job that has found no slot by then returns to its queue.
-PERIOD_S: Final = 0.02  # A worker gets as many jobs ahead as it has ended in such a period.
+PERIOD_S: Final = 0.05  # A worker gets half as many jobs ahead as it has ended in such a period.
 _MESSAGES_MAX: Final = 200
 
 
@@ -44,7 +44,7 @@ class Lookahead:
 
     def count_wanted(self) -> int:
         """Return how many more to lease. It takes two whole periods, because long jobs may end in a burst."""
-        target = min(*self._advance()[1:], _MESSAGES_MAX)
+        target = min(min(self._advance()[1:]) // 2, _MESSAGES_MAX)
         return target - self.messages if 2 * self.messages <= target and not self.requested else 0
 
     def _advance(self) -> tuple[int, int, int]:
@@ -94,4 +94,5 @@ class Lookahead:
         if (left_s := self._held[0][1] - self._clock.monotonic_s()) > 0 or self.requested:
             self._timer = asyncio.get_running_loop().call_later(max(left_s, HOLD_S / 10), self._check_age)
         else:
+            self._ended = (0, 0, 0)  # Otherwise it would take the same jobs again.
             self._on_overdue()

@@ -12,7 +12,7 @@ from tests.support.python_client import connect
 from tests.support.tenants import put_policy
 from tests.unit.broker.amqp.steps import counts, until
 
-JOBS, PACE = 60, 4  # The latter is the jobs in each period.
+JOBS, PACE = 100, 8  # The latter is the jobs in each period.
 WARM_UP = 2 * PACE + 2
 
 
