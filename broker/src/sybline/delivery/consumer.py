@@ -480,7 +480,8 @@ class Consumer:
 
     def _buffer_settlement(self, acked: Sequence[PositionRange], others: Sequence[Nack | Reject], ranges: int) -> None:
         if not (self._acked or self._others):
-            self._multiplexer.defer(self._submit_settlement)
+            is_ahead = self._ahead is not None and self._ahead.messages  # Its next lease will need a commit anyway.
+            self._multiplexer.defer(self._submit_settlement, lookahead.HOLD_S if is_ahead else 0.0)
         self._acked += acked
         self.unsettled_ranges += ranges
         if others:

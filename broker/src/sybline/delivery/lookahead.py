@@ -17,7 +17,7 @@ from sybline.state_machine.replies import Delivery
 
 LEASE_BYTES: Final = 256 * limits.KIB
 HOLD_S: Final = 0.05  # A job that has found no slot by then returns to its queue.
-PERIOD_S: Final = 0.05  # A worker gets half as many jobs ahead as it has ended in such a period.
+PERIOD_S: Final = 0.05  # A worker gets two jobs ahead for every three that it has ended in such a period.
 _MESSAGES_MAX: Final = 200
 
 
@@ -44,8 +44,8 @@ class Lookahead:
 
     def count_wanted(self) -> int:
         """Return how many more to lease. It takes two whole periods, because long jobs may end in a burst."""
-        target = min(min(self._advance()[1:]) // 2, _MESSAGES_MAX)
-        return target - self.messages if 2 * self.messages <= target and not self.requested else 0
+        target = min(min(self._advance()[1:]) * 2 // 3, _MESSAGES_MAX)
+        return target - self.messages if 3 * self.messages <= target and not self.requested else 0
 
     def _advance(self) -> tuple[int, int, int]:
         if passed := (period := int(self._clock.monotonic_s() / PERIOD_S)) - self._period:

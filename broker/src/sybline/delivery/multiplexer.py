@@ -91,6 +91,7 @@ class Multiplexer:
         self._deferred: list[Callable[[], None]] = []
         self._replies: list[object] = []  # In log order, which may differ from the order of proposal (O-5).
         self._linger: asyncio.TimerHandle | None = None
+        self._linger_s = 0.0
         self._is_due = False  # Commands are about to enter the log.
         self._is_flushing = False
         self._submitted = 0  # Commands of consumers since `_counted_since_s`.
@@ -244,14 +245,17 @@ class Multiplexer:
         self.submit_unbatched(command, on_outcome, deadline_s)
         return True
 
-    def defer(self, submit: Callable[[], None]) -> None:
-        """Call `submit` at the start of the next flush, at the latest after ACK_LINGER_S.
+    def defer(self, submit: Callable[[], None], linger_s: float = 0.0) -> None:
+        """Call `submit` at the start of the next flush, at the latest after `linger_s` or else ACK_LINGER_S.
 
         This is for acks: clients rarely wait for them, and a separate commit would cost as much as a publish.
         """
         self._deferred.append(submit)
-        if self._linger is None and not self._is_due:
-            self._linger = asyncio.get_running_loop().call_later(ACK_LINGER_S, self.end_linger)
+        linger_s = linger_s or ACK_LINGER_S
+        if not self._is_due and (self._linger is None or linger_s < self._linger_s):
+            if self._linger is not None:
+                self._linger.cancel()
+            self._linger, self._linger_s = asyncio.get_running_loop().call_later(linger_s, self.end_linger), linger_s
 
     def end_linger(self) -> None:
         """Commit the deferred acks now, because a client waits for them."""
