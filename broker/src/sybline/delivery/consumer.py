@@ -11,6 +11,8 @@ from functools import partial
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery import lookahead
@@ -250,7 +252,7 @@ class Consumer:
         those that have become dead letters, which their acks delete (L-6).
         """
         self.adopted = leases
-        self.kept = [PositionRange(each.position, each.count) for each in leases]
+        self.kept = _ranges_of(leases)
         letters = self._machine().dead_letters_awaiting_ack(self.key, self.holder.consumer, held)
         self.kept += dict.fromkeys((*self._machine().deleted_among(self.key, held), *letters))
         self.unacked = sum([each.count for each in self.kept])
@@ -371,9 +373,9 @@ class Consumer:
 
     # --- leasing ahead (T-19) ---
     def _may_use_lookahead(self) -> bool:
-        """An order of queues is decided when a slot becomes free. Byte credit must cover whatever is leased ahead."""
-        has_bytes = self.credit_bytes is None or (self.credit_bytes >= LEASE_BYTES and not self._is_sending)
-        return has_bytes and not (self._shared and self._shared.has_order) and self._machine().may_lease_ahead(self.key)
+        """An order of queues is decided when a slot becomes free, and byte credit when a lease is sent."""
+        is_plain = self.credit_bytes is None and not (self._shared and self._shared.has_order)
+        return is_plain and self._machine().may_lease_ahead(self.key)
 
     def _count_wanted_ahead(self) -> int:
         """Only a backlog is leased ahead, so the next job of a steady flow still goes to a worker with a free slot."""
@@ -389,20 +391,37 @@ class Consumer:
         return self._build_lease(amount, lookahead.LEASE_BYTES)
 
     def _pass_on_leased(self, ahead: lookahead.Lookahead) -> None:
-        messages = min(self.credit, ahead.messages)
-        if messages <= 0 or self._leases or self.is_withheld or not self._may_use_lookahead():
+        if (messages := min(self.credit, ahead.messages)) <= 0 or self._leases or self.is_withheld:
             return
-        if self._shared is None or (messages := self._shared.take(self, messages, is_leased=True)):
-            self.credit -= messages
-            self.unacked += messages
-            self._leases.append(ahead.take(messages))
+        if not self._may_use_lookahead():
+            if not ahead.requested:
+                self._return_unsent()
+        elif self._shared is None or (messages := self._shared.take(self, messages, is_leased=True)):
+            if kept := self._without_deleted(ahead.take(messages)):
+                self.credit -= (messages := sum([each.count for each in kept]))
+                self.unacked += messages
+                self._leases.append(kept)
             # The adapter may be in the middle of sending earlier ones.
-            asyncio.get_running_loop().call_soon(self._on_change)
+            asyncio.get_running_loop().call_soon(self._on_change if kept else self.schedule_if_ready)
+
+    def _without_deleted(self, deliveries: list[Delivery]) -> list[Delivery]:
+        """Leave out those that were cancelled or purged since their lease."""
+        ids = set(self._machine().existing_message_ids(self.key, _ranges_of(deliveries)))
+        if len(ids) == sum([each.count for each in deliveries]):
+            return deliveries
+        return [
+            structs.replace(each, position=position, count=1)
+            for each in deliveries
+            for position in range(each.position, each.position + each.count)
+            if position in ids
+        ]
 
     def _return_unsent(self) -> None:
-        if self._ahead is not None and (ranges := merge_ranges(self._ahead.take_all()) if self._ahead.messages else ()):
+        if self._ahead is not None and self._ahead.messages:
+            ranges = merge_ranges(_ranges_of(self._ahead.take(self._ahead.messages)))
             self._buffer_settlement((), (NackUnsent(self.holder, self.queue, ranges, undelivered=True),), len(ranges))
-            self._pause_leasing()  # Until that is committed, a lease could overtake them (O-5).
+            self._submit_settlement()  # The close of the worker's other consumers must not count them as running.
+            self.schedule_if_ready()
 
     def _pause_leasing(self) -> None:
         self._pause = self._pause or asyncio.get_running_loop().call_later(RETRY_S, self._resume_leasing)
@@ -422,8 +441,6 @@ class Consumer:
 
     def notify_cancelled(self, notice: CancelledLeases) -> None:
         """Have the adapter pass a notice on, if the worker understands it."""
-        if self._ahead is not None:
-            self._ahead.discard(set(notice.ids))
         if self.cannot_stop is not None:
             self.cancelled.append(notice)
             self._on_change()
@@ -463,16 +480,16 @@ class Consumer:
         self.unacked = max(0, self.unacked - messages)
         if not self.unacked:
             self._pace.on_idle()
-        if self._ahead is not None:
-            self._ahead.note_ended(messages)
-        elif self.cannot_stop is not None and self._machine().may_lease_ahead(self.key):
-            self._ahead = lookahead.Lookahead(self._clock, self._return_unsent)
         self._free_shared_credit()
         if not self._has_session:  # It has never leased a message.
             self.too_late += messages - sum(each.count for each in self._machine().deleted_among(self.key, ranges))
             self.settled_tag = tag
             self._on_change()
             return
+        if self._ahead is not None:
+            self._ahead.note_ended(messages)
+        elif self.cannot_stop is not None and self._may_use_lookahead():
+            self._ahead = lookahead.Lookahead(self._clock, self._return_unsent)
         if self._multiplexer.jobs.running:
             self._multiplexer.jobs.note_ended(self.key, self.holder.consumer, merge_ranges(list(ranges)))
         self._tag = tag
@@ -565,7 +582,7 @@ class Consumer:
     @property
     def is_drained(self) -> bool:
         """Return whether this consumer is draining, and has no requested or leased messages left to deliver."""
-        return self.is_draining and not self._reserved and not self._leases
+        return self.is_draining and not (self._reserved or self._leases or (self._ahead and self._ahead.requested))
 
     def _fail(self, outcome: Outcome) -> None:
         assert isinstance(outcome, Rejected | SyblineError), outcome
@@ -583,6 +600,10 @@ class Consumer:
         if self._shared is not None:
             self._shared.remove(self)
         self._submit_settlement()
+        if self._ahead is not None and not self.unacked:
+            is_broken = (
+                False  # Only a lease in flight could be charged. Beside a running job, that loss is free (N-11).
+            )
         if self._has_session or self._has_asked:
             on_closed = self._multiplexer.jobs.watch_close(
                 self.key, self.holder.consumer, on_closed, is_broken=is_broken
@@ -590,6 +611,10 @@ class Consumer:
             self._multiplexer.submit(CloseSession(self.holder, is_broken), on_closed, weight=self.unacked)
         else:
             on_closed(Done(changed=False))
+
+
+def _ranges_of(deliveries: Sequence[Delivery]) -> list[PositionRange]:
+    return [PositionRange(each.position, each.count) for each in deliveries]
 
 
 def merge_ranges(ranges: list[PositionRange]) -> tuple[PositionRange, ...]:

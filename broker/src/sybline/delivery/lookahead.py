@@ -5,14 +5,13 @@ They stay on the member until the worker has credit. So the worker never holds a
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from msgspec import structs
 
 from sybline import limits
 from sybline.clock import Clock
-from sybline.state_machine.commands import PositionRange
 from sybline.state_machine.replies import Delivery
 
 LEASE_BYTES: Final = 256 * limits.KIB
@@ -72,19 +71,6 @@ class Lookahead:
             taken.append(first)
             messages -= first.count
         return taken
-
-    def take_all(self) -> list[PositionRange]:
-        return [PositionRange(each.position, each.count) for each in self.take(self.messages)]
-
-    def discard(self, ids: Container[int]) -> None:
-        """Forget the messages that are no longer leased."""
-        self._held = deque(
-            (structs.replace(each, position=position, count=1), overdue_s)
-            for each, overdue_s in self._held
-            for position in range(each.position, each.position + each.count)
-            if position not in ids
-        )
-        self.messages = len(self._held)
 
     def _check_age(self) -> None:
         self._timer = None

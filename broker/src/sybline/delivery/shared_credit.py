@@ -27,7 +27,7 @@ class CreditSharer(Protocol):
 
 
 class SharedCredit:
-    """A shared prefetch limit. It is checked before leasing, so a leased message never waits for credit."""
+    """A shared prefetch limit. It is checked before leasing, or before sending a job that was leased ahead."""
 
     def __init__(self) -> None:
         self.limit: int | None = None

@@ -181,7 +181,7 @@ class Worker(TaskiqMiddleware):
             if not run.is_acked_early:
                 self._leave_loop(run)
             confirmation = self._settle(run, run.failure)
-        if self._knows_slots:
+        if self._knows_slots and run.has_returned:  # An early ack must be stored before its job starts.
             return
         with suppress(BrokerError):  # The client logs that, and keeps an ack for the member at which it resumes.
             await confirmation

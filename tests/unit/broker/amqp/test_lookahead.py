@@ -16,13 +16,14 @@ JOBS, PACE = 100, 8  # The latter is the jobs in each period.
 WARM_UP = 2 * PACE + 2
 
 
-async def fill(member: Amqp, queue: str = "q", *, has_job_defaults: bool = True) -> None:
+async def fill(member: Amqp, queue: str = "q", *, has_job_defaults: bool = True, until_of_keys: str = "") -> None:
     channel = await member.channel()
     await channel.call("queue.declare", queue=queue, durable=True)
     if has_job_defaults:
         await channel.call("queue.declare", queue=queue, passive=True, arguments={JOB_DEFAULTS_ARGUMENT: True})
     for number in range(JOBS):
-        channel.publish(queue, b"%d" % number, headers={"task": "t", "id": str(number)})
+        key = {"x-deduplication-header": str(number), "x-unique-until": until_of_keys} if until_of_keys else {}
+        channel.publish(queue, b"%d" % number, headers={"task": "t", "id": str(number), **key})
     await until(lambda: counts(member, queue) == (JOBS, 0))
 
 
@@ -58,7 +59,7 @@ async def warm_up(member: Amqp, channel: Channel, job_s: float = PERIOD_S / PACE
 @pytest.fixture
 async def busy(member: Amqp) -> tuple[Channel, Method]:
     """A worker, and its running job. Further ones are leased for it."""
-    await fill(member)
+    await fill(member, until_of_keys="ack")
     job = (await warm_up(member, worker := await start_worker(member)))[-1]
     await until(lambda: counts(member)[1] > 2 and sum(counts(member)) == JOBS - WARM_UP)
     return worker, job
@@ -90,12 +91,15 @@ async def test_killed_worker_fails_only_its_running_job(member: Amqp, busy) -> N
 async def test_new_limit_holds_for_the_next_start(member: Amqp, busy, policy) -> None:
     worker, job = busy
     put_policy(member.api, policy, "^q$")
+    member.api.log.released.clear()
     worker.send("basic.ack", delivery_tag=job["delivery_tag"])
-    await until(lambda: sum(counts(member)) < JOBS - WARM_UP)
-    await worker.call("basic.qos", prefetch_count=1)
+    for _ in range(3):  # A job that was leased ahead would arrive meanwhile.
+        await worker.call("queue.declare", queue=SLOTS_QUEUE, arguments={"slots": 1})
     assert not worker.inbox
-    member.api.clock.now_s += HOLD_S * 1.01
-    await until(lambda: counts(member)[1] <= ("paused" not in policy))
+    member.api.log.released.set()
+    await until(lambda: counts(member) == (JOBS - WARM_UP - 1, 0) if "paused" in policy else counts(member)[1] == 1)
+    put_policy(member.api, {"max-length": JOBS}, "^q$")
+    assert int((await worker.receive()).body) == WARM_UP + 1
 
 
 async def test_cancelled_job_is_not_delivered(member: Amqp, busy) -> None:
@@ -132,13 +136,13 @@ async def test_queues_take_turns_also_if_only_one_is_leased_ahead(member: Amqp, 
     [
         *({"is_ours": False}, {"order": "q"}, {"job_s": 1.5 * PERIOD_S}, {"job_s": 0}, {"has_job_defaults": False}),
         *({"policy": each} for each in ({"rate-limit": "1000/s", "rate-burst": 50}, {"max-unacked": 9})),
-        *({"policy": {"group-max-unacked": 9}}, {"version": versions.FLOOR}),
+        *({"policy": {"group-max-unacked": 9}}, {"version": versions.FLOOR}, {"until_of_keys": "delivery"}),
     ],
     ids=str,
 )
 async def test_nothing_is_leased_ahead_where_the_moment_of_the_lease_matters(case) -> None:
     async with serving_amqp(version=case.get("version", versions.KNOWN)) as member:
-        await fill(member, has_job_defaults=case.get("has_job_defaults", True))
+        await fill(member, **{name: case[name] for name in ("has_job_defaults", "until_of_keys") if name in case})
         if "policy" in case:
             put_policy(member.api, case["policy"], "^q$")
         worker = await start_worker(member, order=case.get("order", ""), is_ours=case.get("is_ours", True))

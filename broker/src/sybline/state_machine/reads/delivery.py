@@ -97,6 +97,8 @@ class DeliveryReads:
         if found is None or not found.has_job_defaults or self._state.version < versions.LOOKAHEAD:
             return False
         own = found.options
+        if found.unique is not None and found.unique.may_free_on_delivery(own.unique_until):
+            return False  # A job that returns would have lost its key.
         is_limited = own.paused or own.rate_limit or own.max_unacked or own.group_max_unacked < limits.JOB_GROUP_UNACKED
         return not (is_limited or found.group_limits or own.single_active_consumer or isolation.has_suspects(found))
 

@@ -110,6 +110,13 @@ class UniqueKeys:
             if self.by_route:
                 self.by_route.remove(span.key, span.end)
 
+    def may_free_on_delivery(self, queue_until: str) -> bool:
+        """Return whether `free_delivered` would free the key of any message."""
+        by_flags = self.of_messages.indexed_by_flags
+        return self.of_messages.indexed > by_flags[_TAKEN_UNTIL_ACK] + (
+            by_flags[INDEXED] if queue_until == "ack" else 0
+        )
+
     def free_delivered(self, spans: Iterable[MessageRange], queue_until: str) -> None:
         """Free the keys of delivered messages, unless they are taken until the ack."""
         table = self.of_messages
