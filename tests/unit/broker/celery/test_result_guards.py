@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
 import pytest
+from amqp import AccessRefused, NotAllowed
 from celery import Celery, uuid
 from celery.app.task import Context
 from celery.app.trace import build_tracer
@@ -173,3 +174,13 @@ def test_task_asks_whether_it_is_cancelled_only_if_it_must_and_keeps_its_result_
     with patch.object(app.amqp.sybline_tunnel, "call", side_effect=ConnectionError("down")) as call:
         build_tracer(task.name, task, app=app)(task_id, (), {}, request)
     assert (call.call_count, app.AsyncResult(task_id).successful()) == (reads, not options)
+
+
+@pytest.mark.parametrize("error", [NotAllowed, AccessRefused])
+def test_task_keeps_its_result_if_the_broker_refuses_the_connection_to_ask_on(error):
+    app, task_id = new_app(result_backend="cache+memory://"), uuid()
+    task = app.task(succeed, name="job", shared=False, bind=True)
+    request = {"id": task_id, "properties": {cancelled_runs._PROPERTY: ("jobs", "")}}
+    with patch.object(app.amqp.sybline_tunnel, "_connect", side_effect=error("refused")):
+        build_tracer(task.name, task, app=app)(task_id, (), {}, request)
+    assert app.AsyncResult(task_id).state == "SUCCESS"

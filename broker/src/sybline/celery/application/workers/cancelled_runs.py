@@ -12,6 +12,7 @@ from itertools import cycle
 from secrets import token_hex
 from typing import Any, Final
 
+from amqp import AMQPError
 from celery import states
 from celery.backends.base import DisabledBackend
 from celery.concurrency import solo
@@ -72,7 +73,7 @@ def ask_unless_noticed(app: Any, request: Any) -> bool:
     try:
         with stopped_clock():
             found = ResultStore(app.amqp.sybline_tunnel, 0).get([request.id], queue=queue, timeout_s=_ASK_S)
-    except (ConnectionError, CallRejectedError, UnsupportedBrokerError) as error:
+    except (ConnectionError, AMQPError, CallRejectedError, UnsupportedBrokerError) as error:
         log.warning("The task %s counts as not cancelled, because the broker has not said: %s", request.id, error)
         return False
     return any(each.status == "cancelled" for each in found.values())
