@@ -3,7 +3,7 @@
 The job becomes a dead letter as usual. Its queue only remembers where that is.
 """
 
-from itertools import dropwhile
+from math import ceil
 from typing import Final
 
 from msgspec.structs import replace
@@ -80,19 +80,29 @@ def sweep_due_ms(state: State) -> int | None:
 
 
 def sweep(state: State) -> None:
-    """Drop the oldest orphans that have ended, as after a purge of their dead letters.
+    """Drop the orphans that have ended, as after a purge of their dead letters. The queues take turns.
 
     The others stay even beyond the share, because a caller waits for the failure of each, and none can be rejected.
     """
     if (due_ms := sweep_due_ms(state)) is None or due_ms > state.now_ms:
         return
-    state.orphans_swept_ms, left = state.now_ms, _ROWS_PER_SWEEP
+    turns = ceil(state.queue_rows.total(ORPHANS) / _ROWS_PER_SWEEP)
+    state.orphans_swept_ms, turn, passed = state.now_ms, state.now_ms // _SWEEP_MS % turns, 0
     for queue in state.queue_rows.list_queues(ORPHANS):
-        if left > 0 and not _is_open(state, next(iter(queue.orphans.values())), state.now_ms):
-            left -= len(queue.orphans)
-            queue.mark_dirty()
-            kept = dropwhile(lambda each: not _is_open(state, each, state.now_ms), queue.orphans.values())
-            queue.orphans = {each.position: each for each in kept}  # A dict never shrinks.
+        is_its_turn, passed = passed // _ROWS_PER_SWEEP == turn, passed + len(queue.orphans)
+        if is_its_turn:
+            kept = {at: each for at, each in queue.orphans.items() if _is_needed(state, queue, each)}
+            if len(kept) < len(queue.orphans):
+                queue.mark_dirty()
+                queue.orphans = kept  # A dict never shrinks.
+
+
+def _is_needed(state: State, queue: Queue, orphan: Orphan) -> bool:
+    """A dead letter that has not arrived never will once its job has left. `_is_open` must keep its released rule."""
+    at = orphan.position
+    return _is_open(state, orphan, state.now_ms) and (
+        bool(orphan.key) or queue.holds_position(at) or at in queue.moves.duplicate_body_positions_between(at, at + 1)
+    )
 
 
 def decide_claim_orphan(state: State, meta: Meta, command: ClaimOrphan) -> Decision:

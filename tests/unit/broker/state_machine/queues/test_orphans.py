@@ -120,3 +120,32 @@ def test_queue_keeps_the_newest_orphans(monkeypatch):
     for _ in jobs:
         lose_worker(log)
     assert [claim(log, each) for each in jobs] == [0, 1, 1]
+
+
+def test_sweep_keeps_parked_orphans_until_they_are_purged(monkeypatch):
+    log, *jobs = with_jobs(2, dead_letter_routing_key="failed")
+    lose_worker(log)
+    lose_worker(log)
+    limit_table(log, monkeypatch, ORPHANS, 1)
+    log.tick(10_000)
+    assert log.machine.table_sizes()[ORPHANS.what][0] == 2
+    log.do(c.Purge(log.root, "q", False))
+    log.tick(10_000)
+    assert not any(log.machine.has_orphan("q", each) for each in jobs)
+
+
+def test_sweep_reaches_ended_orphans_behind_open_ones_and_in_later_queues(monkeypatch):
+    monkeypatch.setattr(orphans, "_ROWS_PER_SWEEP", 2)
+    log, *jobs = with_jobs(2)
+    log.queue("r", attempts=1, dlq=True)
+    log.do(c.SetJobDefaults(log.root, "r", enabled=True))
+    first, second = log.publish("r", 2)
+    for queue in "qqrr":
+        log.do(c.LeaseMessages(worker := log.session(f"worker {log.index}"), queue, 1, 1_000, 15_000))
+        log.do(c.CloseSession(worker, is_broken=True))
+    log.settle(log.root, "r-dlq", log.fetch(log.root, "r-dlq")[1:])
+    limit_table(log, monkeypatch, ORPHANS, 1)
+    for _ in range(2):
+        log.tick(10_000)
+    assert [log.machine.has_orphan("r", each) for each in (first, second)] == [True, False]
+    assert all(log.machine.has_orphan("q", each) for each in jobs)
