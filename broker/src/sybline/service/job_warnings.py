@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from sybline.service.call import Call
@@ -16,6 +17,7 @@ from sybline.telemetry.work_metrics import is_for_delays
 
 SAMPLE_MESSAGES: Final = 2_000  # For each queue and kind of warning. Reading them takes about 40 ms.
 _SAMPLED_IN_ALL: Final = 10_000  # Many queues share this, so that the call's time suffices for all of them.
+_QUEUES_PER_TURN: Final = 50
 _LONG_FACTOR: Final = 3  # Times the p95 of the last hour.
 _LONG_MS_MIN: Final = 10_000
 _LONG_WITHOUT_RUNS_MS: Final = 300_000
@@ -45,26 +47,48 @@ class _Sample(NamedTuple):
 class WarningFinder:
     """Examines queues for one call. The caller has checked the permissions."""
 
-    def __init__(self, services: MemberServices, call: Call, queues: int) -> None:
+    def __init__(self, services: MemberServices, call: Call) -> None:
         self._services, self._call = services, call
-        self._sample_size = min(SAMPLE_MESSAGES, _SAMPLED_IN_ALL // max(1, queues))
+        self._sample_size = SAMPLE_MESSAGES
+        self.cut_short: set[str] = set()  # The queues with a sample that is neither whole nor of the full size.
+
+    async def select(self, names: Iterable[str]) -> list[str]:
+        """Return the queues whose counts call for a sample, and share the samples among those."""
+        selected = []
+        for number, name in enumerate(names):
+            if number % _QUEUES_PER_TURN == 0:
+                await asyncio.sleep(0)
+            if (queue := self._read(name)) and any(self._suspect(queue)):
+                selected.append(name)
+        self._sample_size = min(SAMPLE_MESSAGES, _SAMPLED_IN_ALL // max(1, len(selected)))
+        return selected
 
     async def examine(self, name: str, p95_ms: dict[str, int]) -> list[JobWarning]:
         """Return the warnings of a queue. `p95_ms` has the run time of each job name that has one."""
-        machine, key = self._services.api_context.machine(), self._call.caller.queue_key(name)
-        if not machine.queue_number(key) or not machine.count_messages(key) or (queue := machine.queue(key)) is None:
-            return []
         await asyncio.sleep(0)
-        if machine.has_job_figures(key):
-            return [
-                *await self._find_unserved(queue),
-                *await self._find_long_runs(queue, p95_ms),
-                *await self._find_retries(queue),
-            ]
-        # A worker turns the figures on, so the queue that never had one lacks them.
-        if queue.options.job_figures == "never" or is_for_delays(queue):
+        if (queue := self._read(name)) is None:
             return []
-        return [each for each in await self._find_unserved(queue) if each.job]
+        is_idle, has_old_runs, has_delays = self._suspect(queue)
+        is_counted = self._services.api_context.machine().has_job_figures(queue.key)
+        return [
+            *(each for each in (await self._find_unserved(queue) if is_idle else ()) if each.job or is_counted),
+            *(await self._find_long_runs(queue, p95_ms) if has_old_runs else ()),
+            *(await self._find_retries(queue) if has_delays else ()),
+        ]
+
+    def _read(self, name: str) -> QueueStats | None:
+        machine, key = self._services.api_context.machine(), self._call.caller.queue_key(name)
+        return machine.queue(key) if machine.queue_number(key) and machine.count_messages(key) else None
+
+    def _suspect(self, queue: QueueStats) -> tuple[bool, bool, bool]:
+        """Return whether a queue's counts allow for jobs without a worker, for long runs, and for retries."""
+        context, since_ms = self._services.api_context, queue.oldest_unacked_ms
+        is_idle = queue.ready > queue.dead_letters_held and not (queue.leased or queue.source or queue.delays_for)
+        if not context.machine().has_job_figures(queue.key):
+            # A worker turns the figures on, so the queue that never had one lacks them.
+            return is_idle and queue.options.job_figures != "never" and not is_for_delays(queue), False, False
+        has_old_runs = since_ms is not None and measure_ages(context)(since_ms) >= _LONG_MS_MIN
+        return is_idle, has_old_runs, bool(queue.scheduled or queue.delayed)
 
     async def _sample(self, queue: QueueStats, *states: str) -> _Sample:
         scan, rows = Scan(self._services.scanner, self._call, queue.name), list[list[str]]()
@@ -72,11 +96,11 @@ class WarningFinder:
             rows += [each.values for each in matches]
             if len(rows) >= self._sample_size:
                 break
+        if not scan.is_complete and len(rows) < SAMPLE_MESSAGES:
+            self.cut_short.add(queue.name)
         return _Sample(rows, scan.is_complete)
 
     async def _find_unserved(self, queue: QueueStats) -> list[JobWarning]:
-        if queue.ready <= queue.dead_letters_held or queue.leased or queue.source or queue.delays_for:
-            return []
         if await self._services.directory.list_consumers(self._call, queue.key):
             return []
         sample = await self._sample(queue, READY, BLOCKED)
@@ -84,16 +108,12 @@ class WarningFinder:
         return [sample.warn(job, WAITING, jobs, "waiting without a worker") for job, jobs in counts.items()]
 
     async def _find_retries(self, queue: QueueStats) -> list[JobWarning]:
-        if not (queue.scheduled or queue.delayed):
-            return []
         sample = await self._sample(queue, SCHEDULED, DELAYED)
         counts = Counter(job for job, state, _ in sample.rows if state == RETRYING)
         return [sample.warn(job, RETRYING, jobs, "retrying") for job, jobs in counts.items()]
 
     async def _find_long_runs(self, queue: QueueStats, p95_ms: dict[str, int]) -> list[JobWarning]:
         to_age = measure_ages(self._services.api_context)
-        if queue.oldest_unacked_ms is None or to_age(queue.oldest_unacked_ms) < _LONG_MS_MIN:
-            return []
         sample, ages_ms = await self._sample(queue, LEASED), dict[str, list[int]]()
         for job, _, since_ms in sample.rows:
             limit_ms = max(_LONG_MS_MIN, _LONG_FACTOR * p95_ms[job]) if job in p95_ms else _LONG_WITHOUT_RUNS_MS

@@ -219,6 +219,24 @@ async def test_jobs_are_flagged_while_they_lack_a_worker_retry_or_run_long(api, 
     assert (await warnings()).count("at least 100 waiting without a worker") == 1
 
 
+async def test_only_sampled_queues_shrink_the_sample_and_a_cut_one_is_a_gap(api, broker, monkeypatch):
+    async def examine():
+        request = pb.ListJobFiguresRequest(with_warnings=True)
+        response = await log_in(api, ADMIN).call("Queues.ListJobFigures", request)
+        gaps = [each.text for each in response.gaps if each.kind == "not_examined"]
+        return [each.text for job in response.jobs for each in job.warnings], gaps
+
+    monkeypatch.setattr(job_warnings, "_SAMPLED_IN_ALL", 200)
+    await broker.publish_many("q", [b""] * 150, headers={"task": "mail"}, delay="1h")
+    await send(broker, "b", {"retries": "1"}, delay="1d")
+    await broker.create_queue("never", job_figures="never")
+    await broker.publish("never", b"")
+    assert await examine() == (["1 retrying"], [])
+    await broker.create_queue("idle")
+    await broker.publish("idle", b"")
+    assert await examine() == ([], ["The member has looked at only the first jobs of q, so warnings may be missing."])
+
+
 @pytest.mark.parametrize(("tag", "queues"), [("monitoring", ["q"]), ("management", [])])
 async def test_monitoring_user_sees_the_figures(api, broker, tag, queues):
     await api.add_user("ann")

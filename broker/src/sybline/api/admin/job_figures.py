@@ -50,8 +50,12 @@ class JobFigureMethods:
             for (queue, name), each in sums.items():
                 by_queue[name_of(queue)][name] = _describe(name_of(queue), name, each)
             response.gaps.extend(_describe_gap(each, response.now_ms) for each in gaps)
-        if request.with_warnings and (left := await self._add_warnings(call, by_queue)):
+        finder = WarningFinder(self._services, call)
+        if request.with_warnings and (left := await self._add_warnings(call, finder, by_queue)):
             text = f"The member is busy, so it has not looked for waiting or hung jobs in {_name_queues(left)}."
+            response.gaps.add(kind="not_examined", text=text)
+        if cut := sorted(finder.cut_short):
+            text = f"The member has looked at only the first jobs of {_name_queues(cut)}, so warnings may be missing."
             response.gaps.add(kind="not_examined", text=text)
         jobs = [job for each in by_queue.values() for job in each.values()]
         jobs.sort(key=lambda job: (-job.failed, not job.warnings, -job.retried, -job.run.p95_ms, job.queue, job.job))
@@ -59,14 +63,14 @@ class JobFigureMethods:
         response.total = len(jobs)
         return response.SerializeToString()
 
-    async def _add_warnings(self, call: Call, by_queue: dict[str, dict[str | None, pb.JobFigures]]) -> list[str]:
+    async def _add_warnings(
+        self, call: Call, finder: WarningFinder, by_queue: dict[str, dict[str | None, pb.JobFigures]]
+    ) -> list[str]:
         """Add warnings to the jobs, and jobs that have only warnings. Return the queues that were not examined."""
-        machine = self._api_context.machine()
-        keys = filter(machine.queue_number, map(call.caller.queue_key, by_queue))
-        filled = sum(machine.count_messages(each) > 0 for each in keys)
-        finder, left = WarningFinder(self._services, call, filled), list[str]()
+        selected, left = await finder.select(by_queue), list[str]()
         ends_s = max(call.remaining_s() - _EXAMINING_S, call.remaining_s() / 2)
-        for queue, jobs in by_queue.items():
+        for queue in selected:
+            jobs = by_queue[queue]
             if call.remaining_s() < ends_s:
                 left.append(queue)
                 continue
