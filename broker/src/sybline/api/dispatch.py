@@ -35,8 +35,8 @@ log = structlog.get_logger(__name__)
 OK_STATUS: Final = b"\x08\x01"  # Any response whose field 1 is `status: true`.
 FALSE_STATUS: Final = b""
 _UNADMITTED_BYTES_MAX: Final = limits.MIB  # The largest batch of acks takes less when decoded.
-# These methods are safe to repeat, so their large responses may be dropped for lack of memory.
-_READS: Final = re.compile(r"List|Peek|Find|Count|Trace|Get(?!Messages)|(Declare|Create|Define|Configure|Update)Queue")
+# These methods change nothing, so their large responses may be dropped for lack of memory.
+_READS: Final = re.compile(r"List|Peek|Find|Count|Trace|Get(?!Messages)")
 # These hold much memory while they wait for the disk or for other members.
 _COSTLY_READS: Final = frozenset({"PeekMessages", "ListSessions", "ListJobFigures"})
 _BUG: Final = call_error("INTERNAL", "internal error of this member", reason="INTERNAL")

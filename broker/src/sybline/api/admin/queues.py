@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from functools import lru_cache, partial
+from itertools import chain
 from typing import Any
 
 from google.protobuf.message import Message
@@ -18,7 +19,7 @@ from sybline.api.admin.removals import encode_delete_response
 from sybline.api.admin.streams import describe_retention_risks
 from sybline.api.admin.waits import WaitExplainer
 from sybline.conventions.role_names import ROLE_PREFIX
-from sybline.limits import TTL_MS_MAX
+from sybline.limits import LARGE_ANSWER_BYTES, TTL_MS_MAX
 from sybline.queue_options import LIMITS, QueueOptions
 from sybline.queue_options.advice import find_warnings, pause_warnings, unit_warnings
 from sybline.service.call import Call
@@ -63,7 +64,9 @@ class QueueAdministration:
         if not vhost.may(user, LIST_EVERYTHING):
             names = [name for name in names if vhost.may(user, SeeInListing("queue", name))]
         page, following = paginate_names(names, request.page_size, request.page_token)
-        shown, following = fit_page(((name, self._describe_queue(call, name)) for name in page), following)
+        shown, following = fit_page(
+            ((name, self._describe_queue(call, name, is_read=True)) for name in page), following
+        )
         if request.with_waits:
             await self._waits.add_to_listing(call, shown)
         return pb.ListQueuesResponse(queues=shown, next_page_token=following, total=len(names)).SerializeToString()
@@ -75,24 +78,25 @@ class QueueAdministration:
         consumers = (
             await self._consumers.list_consumers(call, vhost.queue_key(request.name)) if request.with_consumers else []
         )
-        queue = self._describe_queue(call, request.name)
+        queue = self._describe_queue(call, request.name, is_read=True)
         queue.consumers.extend(consumers)
         if request.with_waits:
             await self._waits.add_to_queue(call, queue, request)
         return pb.GetQueueResponse(queue=queue).SerializeToString()
 
-    def _describe_queue(self, call: Call, name: str) -> pb.Queue:
+    def _describe_queue(self, call: Call, name: str, *, is_read: bool = False) -> pb.Queue:
         """Return the current state of a queue.
 
         Raises:
             CallError: it does not exist.
-            Overloaded: there is no memory for its routing keys.
+            Overloaded: there is no memory for its routing keys. A change has passed `_admit_response` instead.
         """
         machine, key = self._machine(), call.caller.queue_key(name)
         stats, access = machine.queue(key), machine.access_list(key)
         if stats is None or access is None:
             raise queue_not_found(name)
-        self._api_context.room.admit_response(sum([len(each.encode()) for each in stats.keys]))
+        if is_read:
+            self._api_context.room.admit_response(sum([len(each.encode()) for each in stats.keys]))
         now_ms = self._log.now_ms()
         age_ms = machine.log_time_converter.ages_at(now_ms)
         shown = queue_to_proto(stats, access, now_ms, age_ms)
@@ -148,6 +152,17 @@ class QueueAdministration:
         return QueueDeclarations(self._api_context, call.caller, partial(self._gate.propose, call))
 
     # --- changes ---
+    async def _admit_response(self, call: Call, name: str, new_keys: Iterable[str] = ()) -> None:
+        """Reserve the memory of a change's response before it is proposed, because Overloaded means not applied."""
+        context, machine, key = self._api_context, self._machine(), call.caller.queue_key(name)
+        keys = stats.keys if (stats := machine.queue(key)) else ()
+        texts = chain({*keys, *new_keys}, *machine.access_list(key) or ())
+        size = sum([len(each.encode()) + 2 for each in texts])  # Each has a tag and a length.
+        if size > LARGE_ANSWER_BYTES and call.staged is None:  # A batch sends none of these responses.
+            unread, holder = context.in_flight.unread_listings, context.memory_holder(call.caller)
+            call.on_done((await unread.reserve(holder, size, within_s=call.wait_s())).release)
+        context.room.admit_response(size)
+
     async def declare_queue(self, call: Call, request: pb.DeclareQueueRequest) -> bytes:
         """Create a queue with the requested options, or check that the existing queue has them (Q-3)."""
         await self._declare(call, request, _to_queue_request(request, read_requested_options(request.options)))
@@ -178,6 +193,7 @@ class QueueAdministration:
         requested = read_definition(request)
         await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
+        await self._admit_response(call, request.name)
         if (queue := self._machine().queue(call.caller.queue_key(request.name))) is None:
             raise queue_not_found(request.name)
         with translate_option_errors():
@@ -201,6 +217,7 @@ class QueueAdministration:
         if len(keys) > 1:
             await self._gate.authorize(call, Action.ADD_ROUTING_KEY, (request.name, *keys[1:]))
         await self._gate.catch_up(call)
+        await self._admit_response(call, request.name, keys)
         with translate_option_errors():
             reply = await self._declarations(call).declare(request.name, keys[0], requested)
         if isinstance(reply, Rejected):
@@ -223,6 +240,7 @@ class QueueAdministration:
             raise invalid("options", "options must specify at least one option to change")
         await self._gate.authorize(call, Action.CREATE_QUEUE, (request.name,))
         await self._gate.catch_up(call)
+        await self._admit_response(call, request.name)
         with translate_option_errors():
             await self._declarations(call).update(request.name, requested, is_batched=call.staged is not None)
         queue, warnings = self._describe_queue(call, request.name), self._list_option_warnings(call, request.name)
@@ -235,6 +253,7 @@ class QueueAdministration:
 
     async def _configure_additions(self, call: Call, request: pb.ConfigureQueueRequest) -> bytes:
         await self._gate.catch_up_and_authorize(call, SeeInListing("queue", request.name))
+        await self._admit_response(call, request.name)
         if request.dead_letters:
             with translate_option_errors():
                 await self._declarations(call).add_dead_letter_queue(request.name)
@@ -262,6 +281,7 @@ class QueueAdministration:
         explicit = tuple(each.name for each in LIMITS if each.name in request.explicit)
         if len(explicit) < len(set(request.explicit)):
             raise invalid("explicit", f"the field explicit may list only {', '.join(each.name for each in LIMITS)}")
+        await self._admit_response(call, request.name)
         await self._gate.execute(
             call, ConfigureQueue(call.caller, request.name, explicit=explicit, **options.to_stored())
         )
