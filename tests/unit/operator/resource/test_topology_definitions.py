@@ -27,7 +27,7 @@ def test_queue_crd_has_every_broker_queue_option_with_the_same_range() -> None:
             assert (schema["minimum"], schema.get("maximum", option.maximum)) == (option.minimum, option.maximum)
         elif isinstance(option, OneOf):
             assert set(map(option.normalize, schema["enum"])) == set(map(option.normalize, option.choices))
-        assert not isinstance(option, Limit) or option.setting in schema["description"]
+        assert not isinstance(option, Limit) or option.setting_name in schema["description"]
 
 
 def test_user_crd_fields_cover_every_resource_scoped_permission_action() -> None:
