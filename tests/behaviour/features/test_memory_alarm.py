@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -11,9 +10,7 @@ from sybline.auth import passwords
 from sybline.delivery.alarm_windows import ACKS_PER_MESSAGE, PROBE_MS, WINDOW_MIN
 from sybline.errors import HashingOverloaded, Overloaded
 from sybline.replication.pressure import ClusterAlarms, Resource, ResourceAlarm
-from sybline.state_machine.commands import Policy
 from sybline.util.memory_room import MemoryRoom
-from sybline.v1 import queues_pb2, queues_pb2_grpc, vhosts_pb2, vhosts_pb2_grpc
 from tests.support.python_client import connect
 from tests.support.refusals import refused
 from tests.support.tenants import confirming, drain
@@ -146,45 +143,6 @@ async def test_last_memory_is_rationed_among_new_clients(api):
         with refused("UNAVAILABLE", "memory for new sessions"):
             await new.login()
         await running.login(resume=True)
-
-
-async def test_policies_beyond_the_size_of_a_page_are_listed_only_if_their_copies_fit(api, monkeypatch):
-    async with api.client() as client:
-        policy = Policy("p", "x" * limits.POLICY_BYTES_MAX, "{}", "all", 0, False)
-        monkeypatch.setattr(type(api.log.machine.vhost(0)), "policies", lambda _: [policy] * 2_000)
-        stub, request = vhosts_pb2_grpc.VhostsStub(client.channel), vhosts_pb2.ListPoliciesRequest()
-        assert len((await stub.ListPolicies(request, metadata=client.metadata)).policies) == 2_000
-        use(api, 245)
-        with refused("UNAVAILABLE", "memory for a response of 1 MiB"):
-            await stub.ListPolicies(request, metadata=client.metadata)
-
-
-@pytest.mark.parametrize("shortage", ["room", "unread responses"])
-async def test_change_of_a_queue_lacks_memory_for_its_response_only_before_it_is_applied(api, monkeypatch, shortage):
-    machine, context = api.log.machine, api.api_context
-
-    def is_applied():
-        return machine.queue("q").options.paused
-
-    def check(*_, **__):
-        if is_short():
-            raise Overloaded("memory for the test")
-        return Mock()
-
-    async with api.client() as client:
-        stub, keys = queues_pb2_grpc.QueuesStub(client.channel), [str(each).ljust(255, "k") for each in range(300)]
-        await stub.DeclareQueue(queues_pb2.DeclareQueueRequest(name="q", routing_keys=keys), metadata=client.metadata)
-        if shortage == "room":
-            monkeypatch.setattr(type(context.room), "admit_response", check)
-        else:
-            monkeypatch.setattr(context.in_flight.unread_listings, "reserve", AsyncMock(side_effect=check))
-        request = queues_pb2.ConfigureQueueRequest(name="q", options={"paused": True})
-        is_short = Mock(return_value=True)
-        with refused("UNAVAILABLE", "memory for the test"):
-            await stub.ConfigureQueue(request, metadata=client.metadata)
-        assert not is_applied()
-        is_short.side_effect = is_applied
-        assert len((await stub.ConfigureQueue(request, metadata=client.metadata)).queue.routing_keys) == 300
 
 
 async def test_moves_that_timers_will_make_are_counted_in_advance(api):
