@@ -17,6 +17,7 @@ PREFETCH = "It waits until a dramatiq worker has two jobs for one thread. The se
 # A difference in the comparison, as `key of a note: the release's value -> today's`. * stands for any text.
 NOTES: dict[str, str] = {
     "*.x-sybline-lineage: 0 -> *": "This header tells a cancelled task from a later one with its id.",
+    "*.properties.sybline_marks: 0 -> *": "This tells the process of a task whether it must ask if that is cancelled.",
 }
 
 # The beginning of a warning that today's libraries give to the release's own test code.
