@@ -16,6 +16,7 @@ from sybline.definitions.steps.behaviour import derive_behaviour
 from sybline.delivery import bodies, entry_maps
 from sybline.delivery.entry_bodies import EntryBodies
 from sybline.replication.calls.codec import encode_request
+from sybline.service.message_content import _encode_if_verbatim
 from sybline.state_machine import state as state_module
 from sybline.state_machine.accounts import expressions, sessions
 from sybline.state_machine.commands import Caller, Enqueue, EnqueueRun
@@ -78,6 +79,7 @@ class Caches:
             (limits.FAILED_LOGIN_TABLE_MAX, lambda name: context.throttle.failed(name, "127.0.0.1", name)),
             (derive_behaviour.cache_info().maxsize, compare_definition),
             (limits.CACHED_PRINCIPALS_MAX, cache_principal),
+            (_encode_if_verbatim.cache_info().maxsize, _encode_if_verbatim),
             (passwords._VERIFIED_MAX, verify_password),
             (sessions._END_REASONS_MAX, end_connection),
             (expressions._CACHED_RESULTS_MAX, lambda name: expressions.matches("^orders-.*", name)),
