@@ -600,10 +600,9 @@ class Consumer:
         if self._shared is not None:
             self._shared.remove(self)
         self._submit_settlement()
+        # A lease in flight must not be charged. Beside a running job, its loss is free anyway (N-11).
         if self._ahead is not None and not self.unacked:
-            is_broken = (
-                False  # Only a lease in flight could be charged. Beside a running job, that loss is free (N-11).
-            )
+            is_broken = False
         if self._has_session or self._has_asked:
             on_closed = self._multiplexer.jobs.watch_close(
                 self.key, self.holder.consumer, on_closed, is_broken=is_broken

@@ -128,7 +128,7 @@ async def test_queues_take_turns_also_if_only_one_is_leased_ahead(member: Amqp, 
         put_policy(member.api, {"max-unacked": 5}, "^b$")
     jobs = await warm_up(member, await start_worker(member, "ab"), jobs=39)
     assert "".join(each["routing_key"] for each in jobs) == "ab" * 20
-    assert counts(member, "a")[1] > 0
+    await until(lambda: counts(member, "a")[1] > 0)
 
 
 @pytest.mark.parametrize(
