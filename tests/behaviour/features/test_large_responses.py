@@ -27,7 +27,7 @@ async def test_policies_beyond_the_size_of_a_page_are_listed_only_if_their_copie
             await stub.ListPolicies(request, metadata=client.metadata)
 
 
-@pytest.mark.parametrize("shortage", ["room", "unread responses"])
+@pytest.mark.parametrize("shortage", ["free memory", "unread responses"])
 async def test_change_of_a_queue_lacks_memory_for_its_response_only_before_it_is_applied(api, monkeypatch, shortage):
     machine, context = api.log.machine, api.api_context
 
@@ -42,7 +42,7 @@ async def test_change_of_a_queue_lacks_memory_for_its_response_only_before_it_is
     async with api.client() as client:
         stub, keys = queues_pb2_grpc.QueuesStub(client.channel), [str(each).ljust(255, "k") for each in range(300)]
         await stub.DeclareQueue(queues_pb2.DeclareQueueRequest(name="q", routing_keys=keys), metadata=client.metadata)
-        if shortage == "room":
+        if shortage == "free memory":
             monkeypatch.setattr(type(context.room), "admit_response", check)
         else:
             monkeypatch.setattr(context.in_flight.unread_listings, "reserve", AsyncMock(side_effect=check))
