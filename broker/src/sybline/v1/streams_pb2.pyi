@@ -200,12 +200,14 @@ class FailedEvent(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., failures: _Optional[int] = ..., delay_ms: _Optional[int] = ...) -> None: ...
 
 class ConsumerSession(_message.Message):
-    __slots__ = ("id", "kept")
+    __slots__ = ("id", "kept", "gone")
     ID_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
+    GONE_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     kept: MessageRanges
-    def __init__(self, id: _Optional[bytes] = ..., kept: _Optional[_Union[MessageRanges, _Mapping]] = ...) -> None: ...
+    gone: MessageRanges
+    def __init__(self, id: _Optional[bytes] = ..., kept: _Optional[_Union[MessageRanges, _Mapping]] = ..., gone: _Optional[_Union[MessageRanges, _Mapping]] = ...) -> None: ...
 
 class StreamOptions(_message.Message):
     __slots__ = ("start", "reader", "filters", "match_unfiltered", "reconnect", "incarnation", "history")

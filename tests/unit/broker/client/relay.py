@@ -19,6 +19,7 @@ class Relay:
         self.address = f"127.0.0.1:{free_port()}"
         self.flows = asyncio.Event()
         self.flows.set()
+        self.drops_responses = False  # The member then gets requests, and the client nothing.
         self.connections = 0  # How many it has accepted.
         self._member = member
         self._open_channel = open_channel
@@ -48,13 +49,14 @@ class Relay:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         member_reader, member_writer = await asyncio.open_connection(*host_and_port(self._member))
-        await asyncio.gather(self._copy(reader, member_writer), self._copy(member_reader, writer))
+        await asyncio.gather(self._copy(reader, member_writer), self._copy(member_reader, writer, is_response=True))
 
-    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_response=False) -> None:
         try:
             with suppress(OSError):
                 while data := await reader.read(65_536):
                     await self.flows.wait()
-                    writer.write(data)
+                    if not (is_response and self.drops_responses):
+                        writer.write(data)
         finally:
             writer.transport.abort()

@@ -161,6 +161,30 @@ async def test_ack_lost_at_an_unresponsive_member_is_resent(
     assert total(api) == 0
 
 
+@pytest.mark.parametrize("is_stored", [True, False])
+@pytest.mark.parametrize("verdict", ["ack", "reject", "nack"])
+async def test_resume_warns_of_redeliveries_only_for_a_message_that_returns_against_its_verdict(
+    api: Api, relay: Relay, caplog: pytest.LogCaptureFixture, verdict: str, is_stored: bool
+) -> None:
+    async with relay.connect() as broker, broker.consume("q", prefetch=1) as consumer:
+        await broker.publish("q", b"job")
+        job = await anext(consumer)
+        relay.drops_responses = True
+        if not is_stored:
+            relay.flows.clear()
+        getattr(job, verdict)(**({"delay": 60} if verdict == "nack" else {}))
+        await wait_for(lambda: not job._stream.unsent, what="the verdict is sent")
+        if is_stored:
+            await wait_for(lambda: not api.log.machine.queue("q").leased, what="the verdict is stored")
+        await relay.stop()
+        await wait_for(lambda: not api.log.machine.queue("q").leased, what="the lease ends")
+        relay.drops_responses = False
+        relay.flows.set()
+        await relay.start()
+        await wait_for(lambda: job._stream.is_over, what="the consumer resumes")
+    assert ("expect redeliveries" in caplog.text) == (not is_stored and verdict != "nack")
+
+
 async def test_nack_lost_at_an_unresponsive_member_is_resent_with_its_error(
     api: Api, relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:

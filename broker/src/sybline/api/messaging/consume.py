@@ -47,7 +47,7 @@ from sybline.service.member import MemberServices
 from sybline.service.request_counts import decode_request
 from sybline.service.validation import check_known_fields, check_queue_name, check_subscription, invalid
 from sybline.service.wall_time import wall_time
-from sybline.state_machine.commands import Nack, Reject
+from sybline.state_machine.commands import Nack, PositionRange, Reject
 from sybline.state_machine.permissions.actions import Action
 from sybline.state_machine.replies import Delivery, Reason, Rejected
 from sybline.util.large_field import LargeField
@@ -135,7 +135,7 @@ class ConsumeStream:
         resumption = await self._read_resumption(first)
         consumer = await self._open_consumer(first, resumption)
         if resumption is not None and (consumer.uses_leases or consumer.is_named):
-            self._prepare_resumable_session_response(first, consumer)
+            self._prepare_resumable_session_response(first, consumer, resumption.held)
         consumer.priority = first.priority
         if (reason := self._call.headers.get(CANNOT_STOP_KEY)) is not None:
             consumer.cannot_stop = unquote(reason)[:CANNOT_STOP_CHARACTERS_MAX]
@@ -196,7 +196,9 @@ class ConsumeStream:
             raise invalid("resume", "resuming a consumer needs the subscription field, and the metadata syb-resumable")
         return None
 
-    def _prepare_resumable_session_response(self, first: pb.ConsumeRequest, consumer: Consumer) -> None:
+    def _prepare_resumable_session_response(
+        self, first: pb.ConsumeRequest, consumer: Consumer, held: Sequence[PositionRange]
+    ) -> None:
         holder = consumer.token if isinstance(consumer, OffsetStoringReader) else consumer.holder.consumer
         self._session = pb.ConsumerSession(id=encode_session_id(first, self._call.caller, holder))
         self._is_resumable = self._is_keepalive_due = True
@@ -204,6 +206,9 @@ class ConsumeStream:
             self._session.kept.SetInParent()
             self._session.kept.ids.extend([each.position for each in kept])
             self._session.kept.counts.extend([each.count for each in kept])
+            if consumer.uses_leases and (gone := self._api_context.machine().missing_among(consumer.key, held)):
+                self._session.gone.ids.extend([each.position for each in gone])
+                self._session.gone.counts.extend([each.count for each in gone])
             self._consumers.resumes += 1
 
     async def _open_consumer(self, first: pb.ConsumeRequest, resumption: ConsumerResumeState | None) -> Consumer:

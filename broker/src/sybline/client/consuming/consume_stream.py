@@ -191,8 +191,15 @@ class ConsumeStream:
         self.is_paused = False
         self.has_pending.set()
 
-    def transfer_to(self, successor: "ConsumeStream", kept: set[int]) -> None:
-        """Transfer the messages that are still leased (`kept`), and their unconfirmed acks, to the replacement RPC."""
+    def transfer_to(self, successor: "ConsumeStream", kept: set[int], gone: set[int]) -> None:
+        """Transfer the messages that are still leased (`kept`), and their unconfirmed acks, to the replacement RPC.
+
+        A sent ack of a message that is `gone`, or a nack of one that is not kept, has no effect left to wait for.
+        """
+        for acks in self._unconfirmed:
+            done, returned, rejected = acks.lists
+            acks.messages -= sum(id_ in gone and id_ not in kept for id_ in (*done, *rejected))
+            acks.messages -= sum(id_ not in kept for id_ in returned)
         if self.failures is not None:  # The resume itself has stored the acks that were sent.
             self.failures.retain_only(kept)
             successor.failures, self.stored_requests = self.failures, self.requests

@@ -412,7 +412,7 @@ class Subscription:
             stream.failures = NackedOffsets()
         if former is not None:
             if not former.is_over and given.HasField("kept"):
-                former.transfer_to(stream, decode_id_ranges(given.kept))
+                former.transfer_to(stream, decode_id_ranges(given.kept), decode_id_ranges(given.gone))
             elif given.kept.ids:  # The program was told that they are lost. Closing the stream requeues them.
                 stream.is_ending.set()
             former.close()

@@ -294,10 +294,13 @@ class DeliveryReads:
             for each in ranges
             for start, end in subranges_in_set(deleted, each.position, each.position + each.count)
         ]
-        # A remembered range may span messages that are still there.
-        present = join_ranges((id_, id_ + 1) for id_ in self.existing_message_ids(queue, parts))
+        return self.missing_among(queue, parts)  # A remembered range may span messages that are still there.
+
+    def missing_among(self, queue: QueueKey, ranges: Sequence[PositionRange]) -> list[PositionRange]:
+        """Return those of the given messages that are not in a queue."""
+        present = join_ranges((id_, id_ + 1) for id_ in self.existing_message_ids(queue, ranges))
         return [
             PositionRange(start, end - start)
-            for each in parts
+            for each in ranges
             for start, end in subranges_not_in_set(present, each.position, each.position + each.count)
         ]
