@@ -29,7 +29,7 @@ import uvloop
 
 from sybline.cli.arguments import integer_parser, seconds
 from tests.bench import machine
-from tests.bench.peers import celery_tasks, fleet, network_disk, page, plans, table
+from tests.bench.peers import fleet, network_disk, page, plans, table
 from tests.bench.peers.brokers import Broker
 from tests.bench.peers.redis_node import RedisNode
 from tests.bench.peers.scenarios import Scenario, Setup, tell
@@ -196,9 +196,7 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         await hold(make(), setup, has_tls=plans.scenarios_of(plan, name, 1)[0].has_tls)
     command = shlex.join(["python", "-m", "tests.bench.peers", *sys.argv[1:]])
     version = subprocess.run([python, "--version"], capture_output=True, text=True, check=True).stdout.strip()
-    where = f"{machine.describe(directory)}, at load {os.getloadavg()[0]:.1f}, with {version}"
-    runs = f"{max(part.series for part in plan)} runs of {arguments.seconds or celery_tasks.MEASURE_S:g} s"
-    where += f", in {runs}." if plans.is_only_jobs(plan) else "."
+    where, load = f"{machine.describe(directory)}, with {version}.", os.getloadavg()[0]
     run = Run(setup, is_slow=is_slow)
     try:
         async with asyncio.timeout(60 * arguments.minutes):
@@ -209,12 +207,16 @@ async def measure(arguments: argparse.Namespace, plan: plans.Plan, directory: Pa
         rows = [row for scenario in plans.SCENARIOS for row in scenario.rows]
         rows += list(filter(None, map(network_disk.move_row, rows)))
         results = page.merge(arguments.results, run.results) if arguments.results else run.results
-        say(f"`{command}`\n\nMeasured on {where} {network_disk.REMARK if is_slow else ''}\n")
+        say(f"`{command}`\n\nMeasured at load {load:.1f} on {where} {network_disk.REMARK if is_slow else ''}\n")
         table.write_all(Report(say), rows, results)
         for failure in run.failures:
             say(f"Failed: {failure}")
     if arguments.docs and not run.failures:  # Otherwise the pages would claim runs that did not happen.
-        page.update_docs(ROOT, where, rows, results)
+        try:
+            page.update_docs(ROOT, where, rows, results)
+        except ValueError as error:
+            tell(str(error))
+            return [str(error)]
     return run.failures
 
 
@@ -240,7 +242,7 @@ def _parse() -> tuple[argparse.Namespace, plans.Plan]:
     parser.add_argument("--minutes", type=integer_parser(1, MINUTES_MAX), default=180, help="time limit (default: 180)")
     parser.add_argument("--python", type=Path, help="runs the members (default: the version of the image)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="add to the results in this file, and print all")
-    parser.add_argument("--docs", action="store_true", help="replace the measured tables of README and manual")
+    parser.add_argument("--docs", action="store_true", help="replace all tables of README and manual; needs --results")
     parser.add_argument("--hold", action="store_true", help="only run the first broker, for profiling, until Ctrl-C")
     arguments = parser.parse_args()
     if "release" in arguments.only and not arguments.release:

@@ -25,7 +25,6 @@ GROUP, CLIENT_BACKLOG = 1_500, 50_000  # tasks
 WARM_UP_SHARE = 0.1  # of a backlog
 SEEN_SHARE_MIN = 0.9  # A monitor that falls behind would leave its work out of the rate.
 LATE_ACKS, PREFETCH_1 = {"task_acks_late": True}, {"worker_prefetch_multiplier": 1}
-PREFETCH_4 = {"worker_prefetch_multiplier": 4}
 RESULTS = {"task_ignore_result": False}
 DURABLE = {"broker_transport_options": {"confirm_publish": True}, "task_default_queue_type": "quorum"}
 DELAY, GROUP_RATE = Row("one `delay()`, p50", "ms", MAIN), Row(f"sending a `group` of {GROUP:,}", "/s", MAIN)
@@ -155,7 +154,6 @@ class Batch:
     title: str
     tasks: int
     task_s: float = 0.0
-    settings: Settings = field(default_factory=dict)
     idle_queues: int = 0
 
     @property
@@ -172,7 +170,7 @@ class Batch:
         async def run_backlog(left_s: float) -> tuple[int, float]:
             sending_s = seconds if DELAY in self.rows and not values else 0.0
             queues = [new_queue() for _ in range(1 + self.idle_queues)]
-            with _application(broker, setup, url, self.settings, queue=queues[0]) as application:
+            with _application(broker, setup, url, {}, queue=queues[0]) as application:
                 application.start("fill", sending_s, self.tasks, self.task_s)
                 await application.wait_until_ready()
                 calls_s, groups_s = json.loads((setup.directory / "send-times").read_text())
@@ -235,10 +233,8 @@ LOADS = (
 )
 BATCHES = (
     Batch("celery-backlog", "running that backlog", GROUP),
+    Batch("celery-10ms", "a backlog of 10 ms tasks", 1_000, 0.01),
     Batch("celery-ten-queues", "a backlog on a worker with ten queues, nine of them idle", 4_000, idle_queues=9),
-    Batch("celery-10ms", "… of 10 ms tasks", 2_000, 0.01),
-    Batch("celery-100ms", "… of 100 ms tasks", 230, 0.1),
-    Batch("celery-prefetch-4", "… of empty tasks, with prefetch multiplier 4", 4_000, settings=PREFETCH_4),
 )
 CELERY = (
     *(Scenario(load.name, tuple(load.rows.values()), load.measure) for load in LOADS),

@@ -1,23 +1,21 @@
 """Keeps the results of several commands in a file, and writes their tables into the docs."""
 
 import json
-import os
 import re
 from collections.abc import Sequence
 from dataclasses import astuple
 from pathlib import Path
 from statistics import median
 
-from tests.bench.peers import celery_tasks, dramatiq_jobs, network_disk, table
+from tests.bench.peers import celery_tasks, table
 from tests.bench.peers.brokers import MEMBERS
 from tests.bench.peers.fleet import CAPACITY, CONNECTIONS, COST, MANY_QUEUES, flow_rows
 from tests.bench.peers.scenarios import PYTHON
 from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
-MEASURED_IN = "Measured in "  # begins the line below a table that names its run
 MAIN_PAGE = "docs/performance.md"
-_RUNS = r"^(\| Run \| Machine \|\n.*\n)((?:\|.*\n)*)"
+MACHINE = "The tables are from one run on "  # begins a line of the main page
 SUMMARY = "Performance"
 PAGES = {  # of the tables that are not on the main page
     SUMMARY: "README.md",
@@ -27,8 +25,6 @@ PAGES = {  # of the tables that are not on the main page
     celery_tasks.COST: "docs/internals/benchmarks.md",
 }
 ONLY_PRINTED = {PYTHON}
-# These tables need no column for gRPC.
-_OVER_AMQP = (SUMMARY, celery_tasks.MAIN, celery_tasks.AWAITED, dramatiq_jobs.TABLE, network_disk.CELERY_TABLE)
 _LEFT_OUT = ("release", "unsafe")
 
 
@@ -41,30 +37,30 @@ def merge(path: Path, results: Results) -> Results:
 
 
 def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results) -> None:
-    """Replace the figures for sizing, each table in which Sybline was measured beside a peer, and their summary.
+    """Replace all measured tables and their summary, so that they come from one run.
 
     A release, a cluster that does not fsync and the Python clients are left out.
 
     Raises:
-        ValueError: a page has no place for a table or for the machine.
+        ValueError: a table was not measured beside a peer, or a page has no place for it or for the machine.
     """
     shown = {(column, row): values for (column, row), values in results.items() if column.kind not in _LEFT_OUT}
     summary = _summarise(rows, shown)
     rows = [*rows, *dict.fromkeys(row for _, row in summary)]
     shown |= summary
-    runs = _read_runs(root)
-    for name in sorted({row.table for _, row in shown} - ONLY_PRINTED):
-        kinds = {column.kind for column in table.columns_of(name, shown)}
-        has_ours = "ours" in kinds or ("amqp" in kinds and name in _OVER_AMQP)
-        if has_ours and ("peer" in kinds or name in (CAPACITY, CONNECTIONS)):
-            is_slow = name in (network_disk.TABLE, network_disk.CELERY_TABLE)
-            where = f"{machine} {network_disk.REMARK}" if is_slow else machine
-            path = root / PAGES.get(name, MAIN_PAGE)
-            run = runs.setdefault(where, max(runs.values(), default=0) + 1)
-            _update(path, name, rows, shown, f"[run {run}]({_link_runs(root, path)}).")
-    _write_runs(root, runs)
+    names = sorted({SUMMARY, *(row.table for row in rows)} - ONLY_PRINTED)
+    if missing := [name for name in names if not _is_measured(name, shown)]:
+        raise ValueError(f"the docs stay as they are, because the results lack these tables: {', '.join(missing)}")
+    for name in names:
+        _update(root / PAGES.get(name, MAIN_PAGE), name, rows, shown)
+    _replace(root / MAIN_PAGE, rf"^({MACHINE}).*", machine)
     if (cores := break_even_cores(shown)) is not None:
         _replace(root / PAGES[CAPACITY], r"(about \*\*)[\d.]+(?= cores per node)", f"{cores:.1f}")
+
+
+def _is_measured(name: str, results: Results) -> bool:
+    kinds = {column.kind for column in table.columns_of(name, results)}
+    return bool(kinds & {"ours", "amqp"}) and ("peer" in kinds or name in (CAPACITY, CONNECTIONS))
 
 
 def _summarise(rows: Sequence[Row], results: Results) -> Results:
@@ -92,29 +88,12 @@ def break_even_cores(results: Results) -> float | None:
     return ceiling * cost_us / 1e6 / MEMBERS if ceiling and cost_us else None
 
 
-def _update(path: Path, name: str, rows: Sequence[Row], results: Results, run: str) -> None:
-    """Replace the first table under a heading, and the line that names its run."""
+def _update(path: Path, name: str, rows: Sequence[Row], results: Results) -> None:
+    """Replace the first table under a heading."""
     lines: list[str] = []
     table.write(Report(lines.append), table.columns_of(name, results), [r for r in rows if r.table == name], results)
-    pattern = rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+\n{MEASURED_IN}.*"
-    _replace(path, pattern, "\n".join([*lines, "", MEASURED_IN + run]))
-
-
-def _link_runs(root: Path, page: Path) -> str:
-    return "#runs" if page == root / MAIN_PAGE else f"{os.path.relpath(root / MAIN_PAGE, page.parent)}#runs"
-
-
-def _read_runs(root: Path) -> dict[str, int]:
-    """Return the number of each run, by the description of its machine."""
-    tables = re.findall(_RUNS, (root / MAIN_PAGE).read_text(), re.MULTILINE)
-    return {machine: int(run) for _, rows in tables for run, machine in re.findall(r"\| (\d+) \| (.*) \|", rows)}
-
-
-def _write_runs(root: Path, runs: dict[str, int]) -> None:
-    """Describe each run that a table still names."""
-    pages = "".join((root / page).read_text() for page in {MAIN_PAGE, *PAGES.values()})
-    rows = (f"| {run} | {machine} |\n" for machine, run in runs.items() if f"[run {run}]" in pages)
-    _replace(root / MAIN_PAGE, _RUNS, "".join(rows))
+    pattern = rf"^(#+ {re.escape(name)}\n(?:(?![|#]).*\n)*)(?:\|.*\n)+"
+    _replace(path, pattern, "\n".join([*lines, ""]))
 
 
 def _replace(path: Path, pattern: str, text: str) -> None:

@@ -27,8 +27,7 @@ FURTHER_CELERY_ROWS = (
     "celery-results",
     "celery-own-results",
     "celery",
-    "celery-100ms",
-    "celery-prefetch-4",
+    "celery-10ms",
 )
 BULK_ROWS = ("tasks-64", "send-1k", "send-100", "backlog")
 
@@ -57,7 +56,7 @@ PLANS: dict[str, Plan] = {
         Part(("sybline",), ("celery-client",), SERIES),
     ),
     network_disk.CELERY_PLAN: (
-        Part((*OVER_AMQP, "redis"), ("celery-setup", "celery-results", "celery-own-results", "celery-backlog"), SERIES),
+        Part((*OVER_AMQP, "redis"), (*MAIN_CELERY_ROWS, "celery-own-results", "celery-10ms"), SERIES),
     ),
     "dramatiq": (Part((*OVER_AMQP, "redis"), [each.name for each in DRAMATIQ], SERIES),),
     "taskiq": (Part(("sybline", "rabbitmq", "redis"), [each.name for each in TASKIQ], SERIES),),

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -200,6 +199,7 @@ def test_results_of_several_runs_are_merged_and_newer_values_win(tmp_path: Path)
 
 
 ROWS = [row for scenario in plans.SCENARIOS for row in scenario.rows if row.table not in page.ONLY_PRINTED]
+ROWS += filter(None, map(network_disk.move_row, ROWS[:]))
 
 
 @pytest.fixture
@@ -209,55 +209,40 @@ def pages(tmp_path: Path) -> list[Path]:
     return [Path(shutil.copy(installing.ROOT / name, tmp_path / name)) for name in names]
 
 
-def test_updating_the_docs_inserts_every_table_and_keeps_the_prose(tmp_path: Path, pages: list[Path]) -> None:
-    def lines() -> list[str]:
-        return [line for path in pages for line in path.read_text().splitlines()]
+def read_lines(pages: list[Path]) -> list[str]:
+    return [line for path in pages for line in path.read_text().splitlines()]
 
+
+def test_updating_the_docs_inserts_every_table_and_the_machine_and_keeps_the_prose(
+    tmp_path: Path, pages: list[Path]
+) -> None:
     def prose(lines: list[str]) -> list[str]:
-        return [line for line in lines if not line.startswith(("|", page.MEASURED_IN))]
+        return [line for line in lines if not line.startswith(("|", page.MACHINE))]
 
-    before = lines()
-    page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
-    after = lines()
-    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS)
-    [run] = re.findall(r"^\| (\d+) \| a test\. \|$", "\n".join(after), re.MULTILINE)
-    assert sum(f"[run {run}]" in line for line in after) == len({row.table for row in ROWS})
+    before = read_lines(pages)
+    page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS})
+    after = read_lines(pages)
+    assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS) + 4  # The README repeats four.
+    assert after.count(f"{page.MACHINE}a test.") == 1
     assert prose(after) == prose(before)
-    page.update_docs(tmp_path, "another machine.", ROWS, {(OURS, ROWS[0]): [5.0]})
-    assert lines() == after, "without a peer, a comparison stays"
 
 
-@pytest.mark.usefixtures("pages")
-def test_network_disk_has_a_table_of_its_own(tmp_path: Path) -> None:
-    rows = list(filter(None, map(network_disk.move_row, flow_rows("20 queues").values())))
-    page.update_docs(tmp_path, "a slow disk.", rows, {(column, rows[0]): [77.0] for column in (OURS, SAFE)})
-    before, _, after = (tmp_path / "docs/performance.md").read_text().partition("### Network disk")
-    [run] = re.findall(r"^\| (\d+) \| a slow disk\.", after, re.MULTILINE)
-    assert f"20 queues, /s | 77 | 77 | 1.00 |\n\nMeasured in [run {run}](#runs)." in after
-    assert f"[run {run}]" not in before
-
-
-def test_docs_describe_each_run_once_while_a_table_names_it(tmp_path: Path, pages: list[Path]) -> None:
-    for machine in ("the first machine.", "the second machine."):
-        page.update_docs(tmp_path, machine, ROWS, {(column, row): [77.0] for column in (OURS, SAFE) for row in ROWS})
-    text = "".join(path.read_text() for path in pages)
-    described = re.findall(r"^\| (\d+) \| [^|]* \|$", text, re.MULTILINE)
-    assert (text.count("the first machine."), text.count("the second machine.")) == (0, 1)
-    assert sorted(described) == sorted(set(re.findall(r"\[run (\d+)\]", text)))
-
-
-@pytest.mark.usefixtures("pages")
-def test_readme_keeps_its_table_unless_all_of_its_rows_were_measured(tmp_path: Path) -> None:
-    results = {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS if "delay" not in row.title}
-    page.update_docs(tmp_path, "a test.", ROWS, results)
-    assert (tmp_path / "README.md").read_text() == (installing.ROOT / "README.md").read_text()
+@pytest.mark.parametrize(("lacking", "name"), [("delay", "Performance"), ("dramatiq", "dramatiq")])
+def test_docs_stay_unless_every_table_was_measured_beside_a_peer(
+    tmp_path: Path, pages: list[Path], lacking: str, name: str
+) -> None:
+    before = read_lines(pages)
+    results = {(OVER_AMQP, row): [77.0] for row in ROWS}
+    results |= {(SAFE, row): [77.0] for row in ROWS if lacking not in row.title + row.table}
+    with pytest.raises(ValueError, match=f"lack these tables: {name}$"):
+        page.update_docs(tmp_path, "a test.", ROWS, results)
+    assert read_lines(pages) == before
 
 
 @pytest.mark.usefixtures("pages")
 def test_readme_shows_the_medians_of_celery_with_setup_beside_redis(tmp_path: Path) -> None:
-    rows = [*ROWS, *filter(None, map(network_disk.move_row, ROWS))]
     values = {OURS: [1.0], OVER_AMQP: [10.0, 20.0, 90.0], SAFE: [10.0], Column("Redis", "single"): [40.0]}
-    page.update_docs(tmp_path, "a test.", rows, {(column, row): values[column] for column in values for row in rows})
+    page.update_docs(tmp_path, "a test.", ROWS, {(column, row): values[column] for column in values for row in ROWS})
     table = [line for line in (tmp_path / "README.md").read_text().splitlines() if ", /s |" in line or ", ms |" in line]
     assert (table[0], len(table)) == ("| a steady flow, /s | 20 | 10 | 40 | 2.00 | 0.50 |", 4)
 
