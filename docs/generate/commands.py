@@ -85,7 +85,8 @@ def _describe_groups(headings: dict[_Group, str]) -> Iterator[str]:
         yield (
             escape(description) if first == group else f"These differ from [the above](#{to_anchor(headings[first])}):"
         )
-        yield _format_arguments(rows)
+        yield _format_arguments(row for row in rows if not _is_queue_option(row))
+        yield from _refer_to_options(list(filter(_is_queue_option, rows)))
 
 
 def _find_common_flags(rows: Iterable[_Row]) -> list[_Row]:
@@ -152,6 +153,11 @@ def _describe(
     for heading, flags in repeated.items():
         names = ", ".join(f"`{_name_flag(row)}`" for row in flags)
         yield f"For {names}, see [{heading}](#{to_anchor(heading)})."
+    yield from _refer_to_options(options)
+
+
+def _refer_to_options(options: list[_Row]) -> Iterator[str]:
+    """Yield the sentence that stands for the flags of queue options, if there are any."""
     if options:
         is_change = all(meaning.endswith("(default: unchanged)") for _, meaning in options)
         remark = ", and an omitted one changes nothing" if is_change else ""
