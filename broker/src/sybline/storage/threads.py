@@ -22,6 +22,7 @@ from sybline.clock import Clock
 from sybline.errors import FailStop
 from sybline.storage.journal import Journal
 from sybline.storage.log.payload_parts import PayloadParts
+from sybline.storage.log.read_windows import ReadWindows
 from sybline.storage.log.segment_reader import Span, read_cost_bytes
 from sybline.util.fail_stop import ExitOnError
 
@@ -180,6 +181,7 @@ class StorageThreads:
         self.syncs = Worker("log-sync", edge=edge, clock=clock, then=synced)
         self.files = Worker("checkpoint", edge=edge, clock=clock, then=written)
         self._readers = ThreadPoolExecutor(limits.READ_AHEAD_THREADS, "read-ahead")
+        self._windows = ReadWindows()
         self._loop_watchdog = LoopWatchdog(edge)
         journal.limit_sync = self._loop_watchdog.enforce_timeout
 
@@ -203,8 +205,16 @@ class StorageThreads:
                 spans.append(span)
             ready += 1
         if spans:
-            await asyncio.get_running_loop().run_in_executor(self._readers, self._journal.warm_page_cache, spans)
+            await self._warm_page_cache(spans)
         return ready
+
+    async def _warm_page_cache(self, spans: list[Span]) -> None:
+        loop = asyncio.get_running_loop()
+        if missing := self._windows.plan_reads(spans, loop.time()):
+            await loop.run_in_executor(self._readers, self._journal.warm_page_cache, missing)
+            self._windows.note_read(missing, loop.time())
+        else:
+            await asyncio.sleep(0)  # Other connections still get their turn.
 
     async def read_parts(self, wanted: Sequence[PayloadParts]) -> list[list[bytes]]:
         """Read parts of payloads, unverified, in a thread."""

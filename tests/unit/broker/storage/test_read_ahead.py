@@ -11,6 +11,7 @@ from sybline import limits
 from sybline.replication.calls.codec import decode_command
 from sybline.replication.member import Member
 from sybline.storage.files import RealFiles
+from sybline.storage.log.read_windows import ReadWindows
 from sybline.storage.log.segment_reader import GAP_BYTES, Span, coalesce_spans, read_cost_bytes, warm_page_cache
 from tests.support.members import Group, Root, engine_of, running
 from tests.support.waiting import HANG_S, wait_for
@@ -90,6 +91,26 @@ def test_adjacent_entries_share_one_read() -> None:
     one, two = Path("one"), Path("two")
     spans = [Span(two, 0, 9), Span(one, 10, 20), Span(one, 0, 10), Span(one, 21 + GAP_BYTES, 99_999)]
     assert coalesce_spans(spans) == [Span(one, 0, 20), Span(one, 21 + GAP_BYTES, 99_999), Span(two, 0, 9)]
+
+
+def count_reads(spans: list[Span], pause_s: float) -> tuple[int, int]:
+    """Return the number of reads and their bytes, after checking that each span was read before its use."""
+    windows, reads = ReadWindows(), []
+    for number, span in enumerate(spans):
+        reads += (planned := windows.plan_reads([span], number * pause_s))
+        windows.note_read(planned, number * pause_s)
+        assert any(each.start <= span.start and span.end <= each.end for each in reads)
+    return len(reads), sum(each.end - each.start for each in reads)
+
+
+def test_only_a_quick_reader_in_log_order_is_read_ahead_for() -> None:
+    size = limits.READ_AHEAD_BYTES // 16
+    in_order = [Span(Path("one"), at * size, (at + 1) * size) for at in range(160)]
+    reads, read_bytes = count_reads(in_order, 0.001)
+    assert reads <= 15
+    assert read_bytes <= 176 * size
+    assert count_reads(in_order, 2.0) == (160, 160 * size)
+    assert count_reads(in_order[::4], 0.001) == (40, 40 * size)
 
 
 def test_gaps_between_entries_count_toward_the_read_limit() -> None:
