@@ -15,7 +15,6 @@ BACKLOG_JOBS_PER_S = 4_000  # A backlog has so many jobs for each second that is
 
 def _application(broker: Broker, setup: Setup, url: str) -> AbstractContextManager[Application]:
     environment = {"BENCH_BROKER": url, "BENCH_QUEUE": new_queue(), "BENCH_SETUP": "1" if broker.kind == "amqp" else ""}
-    environment["dramatiq_queue_prefetch"] = "16"  # dramatiq's default, which `SyblineBroker` would halve.
     return running("dramatiq_app", setup.directory, environment)
 
 
