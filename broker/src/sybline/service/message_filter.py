@@ -5,6 +5,7 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from sybline import limits
+from sybline.service.entry_sieve import choose_needle
 from sybline.service.errors import TrustedText
 from sybline.service.job_states import POSSIBLE_STATES, read_job_state
 from sybline.service.message_content import MessageContent
@@ -58,6 +59,11 @@ class MessageFilter(NamedTuple):
     def possible_states(self) -> frozenset[str]:
         """The states in which a message can match; empty for all."""
         return self.states or frozenset([LEASED] if self.holder else POSSIBLE_STATES.get(self.job_state, ()))
+
+    @property
+    def needle(self) -> str:
+        """A text that rules out the log entries without it, or ""."""
+        return choose_needle([self.job_id, *(self.loose.texts if self.loose else ())])
 
     def covers(self, at_ms: int) -> bool:
         """Return whether a Unix time meets `since_ms` and `until_ms`."""

@@ -15,6 +15,7 @@ from sybline.delivery.rows import Row
 from sybline.errors import Overloaded
 from sybline.service.call import Call
 from sybline.service.context import ApiContext
+from sybline.service.entry_sieve import EntrySieve
 from sybline.service.error_mapping import queue_not_found
 from sybline.service.job_states import read_time_ms
 from sybline.service.message_content import MessageContent
@@ -63,6 +64,7 @@ class Scanner:
         self.machine = api_context.machine
         self.wall_time = partial(wall_time, api_context)
         self.bodies, self.streams, self.marks = bodies, streams, HistoryMarks(api_context)
+        self.sieve = EntrySieve(api_context, self.wait_for_turn)
         self._running = 0
         self._turn = asyncio.Lock()
         self._index, self._traffic_s, self._rested_s = 0, 0.0, 0.0
@@ -250,6 +252,8 @@ class Scan:
         if wanted.since_ms or wanted.until_ms:
             to_wall = self._scanner.wall_time()
             listed = [each for each in listed if wanted.covers(to_wall(read_time_ms(each)))]
+        if needle := wanted.needle:
+            listed = await self._scanner.sieve.sift(listed, needle, within_s=self._call.remaining_s())
         if wanted.needs_content or any(each.needs_content for each in fields):
             return sorted([match async for read in self._read(listed) for match in _match(read, wanted, fields)])
         if not any(each.name == GROUP for each in fields):

@@ -52,6 +52,7 @@ class LooseSearch:
 
     def __init__(self, words: Sequence[str], *, job: str = "", group: str = "", error: str = "") -> None:
         self._job, self._group, self._error = job.casefold(), group.casefold(), error
+        self.texts = (*words, job, group)  # A match has each of them.
         self._words = [_compile_word(each.casefold()) for each in words]
         self._numbers = [_compile_word(each) for each in map(str.casefold, words) if _NUMBER.fullmatch(each)]
         self._has_call_syntax = any("=" in each or "(" in each for each in words)

@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.delivery.bodies import BodyReader
-from sybline.service import scans
+from sybline.service import entry_sieve, scans
 from sybline.state_machine.commands import PositionRange, Purge
 from sybline.v1 import mq_pb2
 from sybline.v1 import queues_pb2 as pb
@@ -155,6 +155,52 @@ async def test_loose_search_ignores_case_and_modules_and_needs_every_word(
     for words in ([""], ["word"] * 17):
         with refused("INVALID_ARGUMENT", "up to 16 words"):
             await search(*words)
+
+
+async def mix_queues(amqp: Amqp, client: Client, names: str, jobs: int) -> None:
+    """Publish jobs to queues in turn, so that they share log entries."""
+    for name in names:
+        await client.create_queue(name)
+    channel = await amqp.channel()
+    for number in range(jobs):
+        channel.publish(names[number % len(names)], b"%d" % number, headers={"task": "send", "id": f"Order-{number}x"})
+    await channel.call("basic.qos")
+
+
+async def test_a_search_of_all_queues_reads_a_shared_entry_without_a_match_once(
+    amqp: Amqp, client: Client, reads: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await mix_queues(amqp, client, "abc", 30)
+    entries, payload = Counter[int](), amqp.api.log.payload
+    monkeypatch.setattr(amqp.api.log, "payload", lambda index: entries.update([index]) or payload(index))
+    for name in "abc":
+        assert await find(client, name, job_id="Order-30x") == []
+        assert not (await call_as(client, "FindMessages", name=name, words=["order-30X"])).messages
+    assert (set(entries.values()), sum(reads)) == ({1}, 0)
+    assert [await find(client, name, job_id="Order-7x") for name in "abc"] == [[], [b"7"], []]
+    await mix_queues(amqp, client, "d", 31)
+    assert await find(client, "d", job_id="Order-30x") == [b"30"]
+
+
+async def test_a_search_finds_the_same_if_no_verdict_on_an_entry_can_be_kept(
+    amqp: Amqp, client: Client, reads: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(entry_sieve, "VERDICTS_MAX", 0)
+    await mix_queues(amqp, client, "ab", 10)
+    assert await find(client, "a", job_id="Order-10x") == []
+    assert sum(reads) == 5
+    assert await find(client, "a", job_id="Order-4x") == [b"4"]
+
+
+async def test_a_search_finds_the_error_of_a_nack_which_is_not_in_the_entry_of_its_message(
+    amqp: Amqp, client: Client
+) -> None:
+    await mix_queues(amqp, client, "a", 5)
+    async with connect(amqp.api) as broker, broker.consume("a") as consumer:
+        received = [await consumer.receive() for _ in range(5)]
+        await received[3].nack(delay=3_600, error="ReadTimeout")
+        found = await call_as(client, "FindMessages", name="a", words=["readtimeout"])
+    assert [each.body for each in found.messages] == [b"3"]
 
 
 TRACEBACK = "Traceback (most recent call last):\n  File \"a.py\", line 1, in f\n    g()\nKeyError: 'vat'\n"
