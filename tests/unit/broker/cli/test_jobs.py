@@ -7,6 +7,7 @@ import pytest
 
 from sybline.cli.commands import job_summary
 from sybline.cli.main import build_parser, main
+from sybline.cli.member_client import MemberClient
 from sybline.client.job_views import queues as job_queues
 from tests.support.python_client import connect, total
 
@@ -167,6 +168,21 @@ async def test_failed_jobs_are_found_behind_a_routing_key(api, broker, typed, le
     assert (await read(typed, "show a"))["state"] == "failed"
     assert (await read(typed, "cancel --all --yes"))["changed"] == 0
     assert (await read(typed, "retry --all"))["changed"] == total(api, "actors") == 1
+
+
+async def test_showing_a_job_lists_the_queues_once_and_gets_none_of_them_again(broker, typed, monkeypatch):
+    await broker.create_queue("shared")
+    for name in ("first", "second"):
+        await broker.create_queue(name, job_figures="always", dead_letter_routing_key="shared")
+    methods, call = [], MemberClient.call
+
+    def note(client, method, *more, **named):
+        methods.append(method)
+        return call(client, method, *more, **named)
+
+    monkeypatch.setattr(MemberClient, "call", note)
+    assert (await typed("jobs show missing"))[0] == 1
+    assert (methods.count("Queues.ListQueues"), methods.count("Queues.GetQueue")) == (1, 0)
 
 
 async def test_summary_of_many_jobs_does_not_wait_for_its_scans(broker, typed, monkeypatch):

@@ -26,7 +26,7 @@ from sybline.cli.output import (
     format_table,
     without_empty_columns,
 )
-from sybline.client.job_views.operations import FoundJob
+from sybline.client.job_views.operations import FoundJob, select_places
 from sybline.client.job_views.queues import JOB_STATES, effective_options, routes_failures_elsewhere
 from sybline.client.job_views.scans import PAGE_SIZE, Counts, Scan
 from sybline.queue_options import count_messages
@@ -141,9 +141,11 @@ async def _show(client: MemberClient, arguments: Namespace) -> CommandResult:
     selection, ended = await JobSelection.load(client, arguments), list[tuple[FoundJob, str]]()
     # The smallest queues come first, so that a backlog delays only its own jobs.
     for queue in sorted(selection.queues, key=lambda each: count_messages(each.counts)):
-        places = None if routes_failures_elsewhere(queue) else selection.list_places(queue)
+        places: list[str] | None = selection.list_places(queue)
+        if routes_failures_elsewhere(queue):  # Only without a named queue have all others been listed.
+            places = None if arguments.name else select_places(queue.name, selection.visible.values())
         with selection.noting(queue.name):
-            job = await selection.jobs.find_job(queue.name, arguments.job_id, places)
+            job = await selection.jobs.find_job(queue, arguments.job_id, places)
             if job.messages or job.state == "done":
                 return await job_page.describe_job(selection.jobs, job, queue=queue.name)
             ended += [(job, queue.name)] if job.history.runs or job.result else []  # Its retry may be in another queue.

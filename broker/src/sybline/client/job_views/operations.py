@@ -4,7 +4,7 @@ They return the API's messages, because the command line prints those as JSON.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from sybline import limits
@@ -133,12 +133,13 @@ class JobOperations(ABC):
         found: pb.FindJobRunsResponse = await self.run(Scan(request, limit))
         return found
 
-    async def find_job(self, queue: str, job_id: str, places: Sequence[str] | None = None) -> FoundJob:
+    async def find_job(self, queue: str | pb.Queue, job_id: str, places: Sequence[str] | None = None) -> FoundJob:
         """Find a job in its queue, among the dead letters and in the history. `queue` may be its dead-letter queue.
 
         `places` are the queues that may have its messages, if the caller knows them.
         """
-        name = (await self.get_queue(queue)).dead_letters_of or queue
+        queue = await self.get_queue(queue) if isinstance(queue, str) else queue
+        name = queue.dead_letters_of or queue.name
         wanted, history = pb.MessageFilter(job_id=job_id), pb.FindJobRunsResponse()
         why_missing = f"Queue {name} has no job history, so finished runs are not known."
         try:
@@ -181,10 +182,14 @@ class JobOperations(ABC):
             return None  # The search for its messages reports a denial.
 
     async def _list_places(self, name: str) -> list[str]:
-        """Return a queue, and those that may hold its dead letters."""
         found = await list_all(self.call, "Queues.ListQueues", pb.ListQueuesRequest(), pb.ListQueuesResponse())
-        return [name] + [
-            each.name
-            for each in found.queues
-            if each.dead_letters_of == name or (each.counts.dead_letters and not each.dead_letters_of)
-        ]
+        return select_places(name, found.queues)
+
+
+def select_places(name: str, queues: Iterable[pb.Queue]) -> list[str]:
+    """Return a queue, and those of `queues` that may hold its dead letters."""
+    return [name] + [
+        each.name
+        for each in queues
+        if each.dead_letters_of == name or (each.counts.dead_letters and not each.dead_letters_of)
+    ]
