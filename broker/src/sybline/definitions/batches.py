@@ -4,6 +4,7 @@ New queues and exchanges are created first. One atomic batch then changes routin
 possible, the calls that `steps/` plans. Objects that the new configuration no longer uses are removed last.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
@@ -17,7 +18,7 @@ from sybline.definitions.steps.order import plan_steps
 from sybline.definitions.vhosts import build_policy, compile_stored_policy
 from sybline.state_machine.vhosts.policies import batch_matching_budget, estimate_matching_steps
 from sybline.util.pacing import Pacer
-from sybline.v1 import queues_pb2, vhosts_pb2
+from sybline.v1 import exchanges_pb2, queues_pb2, vhosts_pb2
 
 APPLY_CHANGES: Final = "Vhosts.ApplyChanges"
 _OPTION_FIELDS: Final = {
@@ -99,7 +100,7 @@ async def plan_calls(current: Definitions, changes: Iterable[Change]) -> list[Ch
         if is_content and _list_queues(current, vhost):
             calls += await _plan_vhost_calls(current, vhost, group, shares.get(vhost or current.default_vhost))
         else:
-            calls += group  # Without a queue, there is no message to lose.
+            calls += _mark_independent(group)  # Without a queue, there is no message to lose.
     return calls
 
 
@@ -118,7 +119,23 @@ async def _plan_vhost_calls(
             switches = [build_batch(switches)]
         else:
             switches = [replace(each, vhost=vhost) for each in await plan_steps(level, switches, creations + removals)]
-    return creations + switches + removals
+    return _mark_independent(creations) + switches + removals
+
+
+def _mark_independent(changes: Sequence[Change]) -> list[Change]:
+    """Mark new queues and bindings to queues, among changes whose order protects no message.
+
+    A queue with further changes is created alone, so that another's failure cannot leave it without its access lists.
+    """
+    requests: list[Any] = [each.request for each in changes if each.method.startswith("Queues.")]
+    counts = Counter(each.name.removesuffix(limits.DEAD_LETTER_SUFFIX) for each in requests)
+
+    def is_independent(request: Message) -> bool:
+        if isinstance(request, queues_pb2.DefineQueueRequest):
+            return not request.replace and counts[request.name] == 1
+        return isinstance(request, exchanges_pb2.BindRequest) and bool(request.queue)
+
+    return [replace(each, is_independent=is_independent(each.request)) for each in changes]
 
 
 def plan_previews(current: Definitions, changes: Iterable[Change]) -> Iterator[Change]:

@@ -103,6 +103,7 @@ class Change:
     vhost: str = ""  # where to make the call; empty for the default one
     parts: int = 1  # the planned changes that it makes
     is_cleanup: bool = False  # It removes what an interrupted change has left, which needs no confirmation.
+    is_independent: bool = False  # It may be made together with its independent neighbours of the same method.
 
     def in_vhost(self, name: str) -> "Change":
         """Return a copy of this change for a non-default virtual host."""

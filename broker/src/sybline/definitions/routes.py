@@ -11,7 +11,7 @@ from starlette.routing import Route
 
 from sybline.client.connections.vhosts import VHOST_KEY, vhost_metadata
 from sybline.definitions.changes import ChangePlan
-from sybline.definitions.execution import make_change
+from sybline.definitions.execution import make_change, make_changes
 from sybline.definitions.file import FILE_VALUES_MAX, read_document
 from sybline.definitions.model import SECTIONS, Definitions, InvalidDefinitions, VhostApiCall
 from sybline.definitions.planning import check_not_empty, describe_effects_on_queues, export_definitions, plan_changes
@@ -86,16 +86,12 @@ def _reject_password_file(_name: str) -> bytes:
 
 
 async def _apply_changes(call: VhostApiCall, plan: ChangePlan) -> None:
-    made = 0
-    for change in plan.calls:
-        try:
-            await make_change(call, change)
-        except InvalidDefinitions as error:
-            raise call_error("UNAVAILABLE", "{}: {}", change.action, TrustedText(error), reason="OVERLOADED") from error
-        except CallError as error:
+    if failure := await make_changes(partial(make_change, call), plan.calls, CallError, InvalidDefinitions):
+        change, error, made = failure
+        if isinstance(error, CallError):
             text = f"{change.action}: {error.text}; {made} of {len(plan.changes)} changes were made"
             raise _copy_error_with_text(error, text) from error
-        made += change.parts
+        raise call_error("UNAVAILABLE", "{}: {}", change.action, TrustedText(error), reason="OVERLOADED") from error
 
 
 def _copy_error_with_text(error: CallError, text: str) -> CallError:

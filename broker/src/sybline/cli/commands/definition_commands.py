@@ -12,7 +12,7 @@ from sybline.cli.output import CommandResult
 from sybline.cli.runner import confirm_losses
 from sybline.definitions.batches import extra_timeout_s
 from sybline.definitions.changes import ChangePlan
-from sybline.definitions.execution import make_change
+from sybline.definitions.execution import make_change, make_changes
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions, VhostApiCall
 from sybline.definitions.planning import describe_effects_on_queues, export_definitions, plan_changes
 from sybline.definitions.rabbitmq.accounts import UserImportOptions
@@ -120,18 +120,17 @@ async def _describe_effects_on_queues(
 
 
 async def _apply_changes(client: MemberClient, arguments: Namespace, plan: ChangePlan) -> None:
-    async def call(method: str, request: Any, *, vhost: str = "") -> Any:
-        client.extend_deadline(arguments.timeout + extra_timeout_s(change))
-        return await client.call_with_retries(method, request, vhost=vhost)
+    async def make(change: Change) -> None:
+        async def call(method: str, request: Any, *, vhost: str = "") -> Any:
+            client.extend_deadline(arguments.timeout + extra_timeout_s(change))
+            return await client.call_with_retries(method, request, vhost=vhost)
 
-    done = 0
-    for change in plan.calls:
-        try:
-            await make_change(call, change)
-        except (CommandFailed, InvalidDefinitions) as error:
-            made = f"{done} of {len(plan.changes)} changes were made; {arguments.action} the file again for the rest"
-            raise CommandFailed(f"{change.action}: {error}; {made}") from error
-        done += change.parts
+        await make_change(call, change)
+
+    if failure := await make_changes(make, plan.calls, CommandFailed, InvalidDefinitions):
+        change, error, done = failure
+        made = f"{done} of {len(plan.changes)} changes were made; {arguments.action} the file again for the rest"
+        raise CommandFailed(f"{change.action}: {error}; {made}") from error
 
 
 def _build_caller(client: MemberClient, arguments: Namespace, *, extra_s: int = 0) -> VhostApiCall:
