@@ -5,9 +5,10 @@ records ownership, and reports the errors of the resources that were left out.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import batched, groupby
 from typing import Final
 
 import structlog
@@ -22,11 +23,12 @@ from sybline.definitions.batches import (
     merge_queue_changes,
     needs_batch,
 )
-from sybline.definitions.execution import STILL_PENDING, WAITS_MAX, is_pending
+from sybline.definitions.execution import CHANGES_AT_ONCE, STILL_PENDING, WAITS_MAX, is_pending
 from sybline.definitions.model import Change, Definitions, InvalidDefinitions
 from sybline.definitions.steps.cleanup import plan_cleanup, plan_unused_exchange_deletions
 from sybline.definitions.steps.independence import split_independent
 from sybline.definitions.steps.order import plan_steps
+from sybline.limits import DEAD_LETTER_SUFFIX
 from sybline_operator import limits
 from sybline_operator.resource.claimed import BINDING_KIND, EXCHANGE_KIND, POLICY_KIND
 from sybline_operator.resource.topology import QUEUE_KIND
@@ -73,6 +75,27 @@ def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
     return (
         resource.target in vhost.queues if resource.kind == QUEUE_KIND else resource.kind in (POLICY_KIND, BINDING_KIND)
     )
+
+
+def group_independent(topology: Topology, resources: Iterable[Resource]) -> Iterator[list[Resource]]:
+    """Yield resources that need no batch, in order. New queues or bindings that cannot compete come together.
+
+    The first of a run comes alone, and loads the parts of the snapshot that the threads of the others then share.
+    """
+
+    def find_run(resource: Resource) -> object:
+        vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
+        if vhost is None or vhost.about.limits.ListFields() or "appliedGeneration" in resource.status:
+            return resource.owner  # Under a limit, the oldest resources must win.
+        is_queue = resource.kind == QUEUE_KIND and not resource.target.endswith(DEAD_LETTER_SUFFIX)
+        is_binding = resource.kind == BINDING_KIND and resource.spec["destinationType"] == "queue"
+        return (resource.kind, vhost.name) if is_queue or is_binding else resource.owner
+
+    for _, run in groupby(resources, find_run):
+        yield [next(run)]
+        for group in batched(run, CHANGES_AT_ONCE, strict=False):
+            is_distinct = len({each.key for each in group}) == len(group)
+            yield from [[*group]] if is_distinct else ([each] for each in group)
 
 
 def apply_together(

@@ -97,6 +97,7 @@ class _Vhost(ClaimedObject):
             vhost.call("Vhosts.PutVhost", wanted)
         if found is None:
             topology.vhosts[key] = Vhost(topology.broker, key, vhosts_pb2.Vhost(name=self.name))
+        topology.vhosts[key].about.limits.CopyFrom(wanted.limits)  # They decide how its resources are applied.
         return ApplyResult(found is None, changes)
 
     def restrict_to_scope(self, vhost: Vhost, scope: TenantScope) -> None:

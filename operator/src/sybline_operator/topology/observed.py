@@ -195,7 +195,7 @@ class Topology:
     def definitions(self, vhost: Vhost) -> Definitions:
         """Return a virtual host's queues and the cluster settings as `Definitions`, for diffing with `plan_queues`."""
         if vhost.definitions is None:
-            vhost.definitions = self.definitions_of_queues(vhost.queues.values())
+            vhost.definitions = self.definitions_of_queues([*vhost.queues.values()])  # Threads may add to them.
         return vhost.definitions
 
     def read_contents(self, vhost: Vhost) -> Definitions:

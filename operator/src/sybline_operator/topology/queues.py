@@ -177,7 +177,8 @@ def _report_option_warnings(vhost: Vhost, resource: Resource, outcome: Outcome) 
         return name in vhost.exchanges or name in vhost.created_exchanges
 
     def has_route(exchange: str, key: str) -> bool:  # Only a member can route through exchanges.
-        return bool(exchange) or key in vhost.queues or any(key in each.routing_keys for each in vhost.queues.values())
+        queues = vhost.queues.copy()  # Other threads may add to them.
+        return bool(exchange) or key in queues or any(key in each.routing_keys for each in queues.values())
 
     fields, typed = read_options(resource.spec, "spec"), _pick_keys(resource.spec, "type", "arguments")
     options = QueueOptions(**queue_request_from_entry(typed).read_arguments().specified() | fields.specified())

@@ -6,7 +6,8 @@ message counts.
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -25,7 +26,13 @@ from sybline_operator.resource.claimed import BINDING_KIND, POLICY_KIND, VHOST_K
 from sybline_operator.resource.spec import Amqp
 from sybline_operator.resource.topology import QUEUE_KIND, USER_KIND, TenantScope
 from sybline_operator.tls.material import CA_KEY
-from sybline_operator.topology.batches import apply_together, belongs_in_batch, has_drifted, has_temporary_objects
+from sybline_operator.topology.batches import (
+    apply_together,
+    belongs_in_batch,
+    group_independent,
+    has_drifted,
+    has_temporary_objects,
+)
 from sybline_operator.topology.brokers import Brokers, Rejected, has_tls
 from sybline_operator.topology.claims import (
     apply_and_claim_object,
@@ -60,6 +67,7 @@ from sybline_operator.topology.users import (
 log = structlog.get_logger(__name__)
 _CHECKS: Final = {QUEUE_KIND: check_queue_scope, USER_KIND: check_user_scope}  # The other kinds are claims.
 _CONFINEMENTS: Final = {QUEUE_KIND: restrict_queue_to_scope, USER_KIND: restrict_user_to_scope}
+type _Applied = tuple[Resource, Outcome, NotReady | ApiError | None]
 
 
 @dataclass(slots=True)
@@ -224,34 +232,15 @@ class _Reconcile:
             progress.drifted.clear()
             progress.next_s = None
         is_stale = False
-        for resource in self._due_resources_in_order(resources):
-            mark = self._version_key(resource)
+        for group in self._due_resources_in_order(resources):
             if self._index.clock() >= self._ends_s:
                 return 0.0  # List again, so that newer changes go first.
             self._may_act()
-            outcome = Outcome()
-            problem = self._apply(resource, outcome)
-            if (
-                resource.kind == USER_KIND
-                and isinstance(problem, NotReady)
-                and not isinstance(problem, ClusterUnavailable)
-                and problem.reason is not Reason.WAITING
-            ):
-                self._failed_users.add(resource.owner)
-                self._disable_user_if_restored(resource.target)
-            if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
-                is_stale = True
-                continue
-            was_slow = progress.slow.pop(resource.owner, None) is not None
-            if isinstance(problem, ClusterUnavailable):
-                progress.slow[resource.owner] = self._index.clock()
-                if not was_slow:  # The whole cluster may be away, and every further call would wait too.
-                    return limits.TOPOLOGY_RETRY_S
-            else:
-                self._pending.pop(resource.owner, None)
-            progress.checked.add(mark)
-            if problem is not None:
-                progress.failed.add(mark)
+            were_slow = set(progress.slow)
+            for resource, outcome, problem in self._apply_concurrently(group):
+                is_stale |= not self._record(resource, outcome, problem)
+            if progress.slow.keys() - were_slow:  # The whole cluster may be away, and further calls would wait too.
+                return limits.TOPOLOGY_RETRY_S
         progress.checked -= progress.failed
         progress.failed.clear()
         if progress.next_s is None:
@@ -262,12 +251,43 @@ class _Reconcile:
             return limits.TOPOLOGY_RETRY_S
         return limits.REQUEUE_S if is_stale else max(0.0, progress.next_s - self._index.clock())
 
+    def _apply_concurrently(self, group: Sequence[Resource]) -> Iterable[_Applied]:
+        outcomes = [Outcome() for _ in group]
+        with ThreadPoolExecutor(len(group), "topology") as threads:  # A thread starts only when it is given work.
+            problems = (threads.map if len(group) > 1 else map)(self._apply, group, outcomes)
+            return list(zip(group, outcomes, problems, strict=True))
+
+    def _record(self, resource: Resource, outcome: Outcome, problem: NotReady | ApiError | None) -> bool:
+        """Report a resource, and count it for the round. Return False if its listed version was stale."""
+        progress = self._round
+        if (
+            resource.kind == USER_KIND
+            and isinstance(problem, NotReady)
+            and not isinstance(problem, ClusterUnavailable)
+            and problem.reason is not Reason.WAITING
+        ):
+            self._failed_users.add(resource.owner)
+            self._disable_user_if_restored(resource.target)
+        if isinstance(problem, ApiError) or not self._reporter.report(resource, outcome, problem):
+            return False
+        was_slow = progress.slow.pop(resource.owner, None) is not None
+        if isinstance(problem, ClusterUnavailable):
+            progress.slow[resource.owner] = self._index.clock()
+            if not was_slow:  # It is tried again in this round.
+                return True
+        else:
+            self._pending.pop(resource.owner, None)
+        progress.checked.add(mark := self._version_key(resource))
+        if problem is not None:
+            progress.failed.add(mark)
+        return True
+
     def _version_key(self, resource: Resource) -> object:
         about = self._topology.cluster["metadata"]
         return resource.version, about["uid"], about["generation"]
 
-    def _due_resources_in_order(self, resources: list[Resource]) -> Iterator[Resource]:
-        """Yield the resources that have changed or are due for a drift check, in the order in which to apply them.
+    def _due_resources_in_order(self, resources: list[Resource]) -> Iterator[list[Resource]]:
+        """Yield the resources that have changed or are due for a drift check, in groups to apply one after another.
 
         The order is: changes that need no atomic batch, batched changes, new users, unchanged resources, and finally
         resources whose last apply timed out.
@@ -287,18 +307,18 @@ class _Reconcile:
         self._pending = {each.owner: each for each in due if each.kind != USER_KIND and not each.was_applied}
         listed = {name for each in self._pending.values() for side in SIDES for name in each.spec.get(side) or ()}
         others = [each for each in due if each.owner not in edits and each.owner not in slow]
-        for each in (each for each in others if each.owner in changed):
-            if not _is_new_user(each):
-                yield each
-            elif each.target in listed and self._index.clock() < self._ends_s:
-                self._create_user_without_secret(each)
+        for group in group_independent(self._topology, (each for each in others if each.owner in changed)):
+            if not _is_new_user(group[0]):
+                yield group
+            elif group[0].target in listed and self._index.clock() < self._ends_s:
+                self._create_user_without_secret(group[0])
         for each in self._apply_batches([*edits.values()], resources):
             del edits[each.owner]  # Those that remain wait for their batch.
-            yield from () if each.owner in slow else [each]
-        yield from filter(_is_new_user, others)
-        yield from (each for each in others if each.owner not in changed)
+            yield from () if each.owner in slow else [[each]]
+        yield from ([each] for each in others if _is_new_user(each))
+        yield from ([each] for each in others if each.owner not in changed)
         last = (each for each in due if each.owner in slow and each.owner not in edits)
-        yield from sorted(last, key=lambda each: slow[each.owner])
+        yield from ([each] for each in sorted(last, key=lambda each: slow[each.owner]))
 
     def _find_changed(self, due: list[Resource]) -> set[str]:
         """Return the owners of the resources that were edited, or whose objects have drifted."""

@@ -1,10 +1,12 @@
 """The order in which resources are applied: a new user's Secret comes late, and a slow resource last."""
 
+import threading
 from typing import Any
 
 import pytest
 
 from sybline_operator.topology.brokers import Broker, unreachable
+from tests.support.waiting import HANG_S
 from tests.unit.operator.topology_world import World
 
 
@@ -54,3 +56,45 @@ async def test_resource_that_times_out_does_not_block_reconciling_other_resource
     del world.status(stream)["countsChangedAt"]
     await world.settle()
     assert world.status(stream)["retained"] == 1
+
+
+async def test_new_queues_and_bindings_are_in_flight_together_and_each_reports_its_own_outcome(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, together = Broker.call, threading.Barrier(3, timeout=HANG_S)
+
+    def meet(broker: Broker, method: str, request: Any, **named: Any) -> Any:
+        if method in ("Queues.DefineQueue", "Exchanges.Bind") and "shop.a" not in str(request):
+            together.wait()
+        return call(broker, method, request, **named)
+
+    monkeypatch.setattr(Broker, "call", meet)
+    world.exchange("events")
+    queues = [world.queue(name) for name in "abcd"]
+    bindings = [world.binding(name, destination=f"shop.{name}") for name in "abcx"]
+    await world.reconcile_once()
+    assert [*map(world.reason, queues + bindings)] == ["Applied"] * 7 + ["Rejected"]
+
+
+@pytest.mark.parametrize(
+    ("names", "limits", "loser"),
+    [("abb", {}, "Conflict"), (("a", "b", "b-dlq"), {}, "Rejected"), ("abc", {"maxQueues": 4}, "Rejected")],
+)
+async def test_new_queues_that_compete_for_a_name_or_a_limit_are_applied_in_turn(
+    world: World, monkeypatch: pytest.MonkeyPatch, names: str, limits: dict[str, int], loser: str
+) -> None:
+    call, threads = Broker.call, set[threading.Thread]()
+
+    def note(*arguments: Any, **named: Any) -> Any:
+        threads.add(threading.current_thread())
+        return call(*arguments, **named)
+
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop.", "vhost": "shop"}])
+    world.vhost("shop")
+    await world.settle()
+    world.vhost("shop", limits=limits)
+    monkeypatch.setattr(Broker, "call", note)
+    spec = {"vhost": "shop", "deadLetters": True, "maxAttempts": 3}
+    paths = [world.queue(f"q{at}", name=f"shop.{name}", **spec) for at, name in enumerate(names)]
+    await world.reconcile_once()
+    assert ([*map(world.reason, paths)], len(threads)) == (["Applied", "Applied", loser], 1)
