@@ -58,6 +58,20 @@ def test_rejected_revocation_raises_and_is_broadcast_only_for_old_members(reason
     assert marks == [False] * (kind is UnsupportedBrokerError)
 
 
+async def test_revocation_during_a_held_upgrade_is_broadcast_and_raises_without_a_wait(monkeypatch) -> None:
+    def program() -> None:
+        with (
+            connected_app(url_of(amqp), broker_transport_options={"send_timeout": 10}) as app,
+            pytest.raises(UnsupportedBrokerError, match="needs all members to be upgraded"),
+        ):
+            app.control.revoke("id")
+
+    monkeypatch.setattr("sybline.celery.revocations.sending.broadcast_confirmed", broadcast := Mock())
+    async with serving_amqp(version=11) as amqp:
+        await asyncio.to_thread(program)
+    broadcast.assert_called_once()
+
+
 @pytest.mark.slow
 async def test_broker_terminates_a_task_only_if_an_alarm_holds_up_the_command_to_end_it(monkeypatch) -> None:
     monkeypatch.setattr(cancelling, "cancel_jobs", cancel := Mock(wraps=cancelling.cancel_jobs))

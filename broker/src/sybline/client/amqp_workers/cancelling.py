@@ -21,5 +21,7 @@ def cancel_jobs(
     """Return once the cancellation is stored, or raise as `Tunnel.call` does."""
     total = CancelledJobs()
     for request in build_cancel_requests(job_ids, stamps, terminate=terminate):
-        total = total.plus(tunnel.call("CancelJobs", request, CancelJobsResponse, timeout_s=timeout_s))
+        # An upgrade can be held for days, and the job would start while its caller waits.
+        response = tunnel.call("CancelJobs", request, CancelJobsResponse, timeout_s=timeout_s, awaits_upgrade=False)
+        total = total.plus(response)
     return total

@@ -61,9 +61,18 @@ class Tunnel:
         self._idle: dict[int, list[Link]] = {}  # By process. Closing those of a parent would end its connections.
 
     def call[T: Message](
-        self, method: str, request: Message, response: type[T], *, timeout_s: float = CALL_S, wait_s: float = 0.0
+        self,
+        method: str,
+        request: Message,
+        response: type[T],
+        *,
+        timeout_s: float = CALL_S,
+        wait_s: float = 0.0,
+        awaits_upgrade: bool = True,
     ) -> T:
         """Make a call, for which the member may wait `wait_s` seconds before it responds.
+
+        With `awaits_upgrade`, a call that needs a newer state version is retried instead of rejected.
 
         Raises:
             CallRejectedError: it has had no effect.
@@ -73,7 +82,7 @@ class Tunnel:
         while True:
             try:
                 within_s = max(_ATTEMPT_S_MIN, min(RESPONSE_S, ends_s - monotonic()))
-                return response.FromString(self._attempt(method, body, within_s, wait_s))
+                return response.FromString(self._attempt(method, body, within_s, wait_s, awaits_upgrade=awaits_upgrade))
             except self._errors as error:
                 if monotonic() + pause_s >= ends_s:
                     raise ConnectionError(f"the broker has not completed {method} in time: {error!r}") from error
@@ -81,7 +90,7 @@ class Tunnel:
             sleep(pause_s)
             pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
-    def _attempt(self, method: str, body: bytes, within_s: float, wait_s: float) -> bytes:
+    def _attempt(self, method: str, body: bytes, within_s: float, wait_s: float, *, awaits_upgrade: bool) -> bytes:
         link = self._take_idle() or self._connect(within_s)
         try:
             code, answer = link.request(method, body, within_s + wait_s)
@@ -101,9 +110,8 @@ class Tunnel:
         else:
             link.abandon()
         if failure is not None:
-            raise (
-                ConnectionError(failure.text) if failure.retryable else CallRejectedError(failure.text, failure.reason)
-            )
+            is_retried = failure.retryable and (awaits_upgrade or failure.reason != "MEMBERS_TOO_OLD")
+            raise ConnectionError(failure.text) if is_retried else CallRejectedError(failure.text, failure.reason)
         return answer
 
     def _take_idle(self) -> Link | None:
