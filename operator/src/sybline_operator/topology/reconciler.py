@@ -142,7 +142,8 @@ class _Reconcile:
         self._orphans = OrphanSearch(self._brokers, self._index, self._key, self._topology, self._round.orphans)
         owned = {each for found in self._orphans.list_owned() for each in self._topology.equivalent_references(found)}
         resources = self._list_resources({each.namespace for each in owned})
-        self._topology.existing = set(map(self._topology.object_reference, resources))
+        named = (each.owned for each in resources)  # This reconcile may create the virtual hosts that they name.
+        self._topology.existing = {*map(self._topology.object_reference, resources), *named}
         self._topology.listed_namespaces = self._listed
         self._index.prune(self._key, listed={each.owned for each in resources}, owned=owned, before_s=self._began_s)
         if not resources and not owned:

@@ -98,3 +98,13 @@ async def test_new_queues_that_compete_for_a_name_or_a_limit_are_applied_in_turn
     paths = [world.queue(f"q{at}", name=f"shop.{name}", **spec) for at, name in enumerate(names)]
     await world.reconcile_once()
     assert ([*map(world.reason, paths)], len(threads)) == (["Applied", "Applied", loser], 1)
+
+
+async def test_second_resource_for_a_queue_is_a_conflict_also_in_a_virtual_host_that_is_created_with_them(
+    world: World,
+) -> None:
+    world.set_cluster(tenants=[{"namespace": "shop", "prefix": "shop.", "vhost": "shop"}])
+    world.vhost("shop")
+    paths = [world.queue(each, name="shop.a", vhost="shop") for each in ("first", "second")]
+    await world.reconcile_once()
+    assert [*map(world.reason, paths)] == ["Applied", "Conflict"]
