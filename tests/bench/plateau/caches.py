@@ -28,11 +28,13 @@ from sybline.state_machine.vhosts.names import DEFAULT_VHOST, split_principal
 from sybline.state_machine.vhosts.policies import PolicyMatch
 from sybline.storage.cold import stored_column
 from sybline.storage.files import RealFiles
+from sybline.telemetry import job_counts
 from sybline.util.binary import NUMBERS, column_bytes
 
 _MAPPED_MESSAGES: Final = 2_000
 _PER_TURN: Final = 200
 _BLOCKS_PER_INDEX: Final = 32
+_DURATIONS_MS: Final = (20, 80, 400)
 _unused_indexes = itertools.count(-1, -1)  # No entry of the log has them.
 
 
@@ -92,6 +94,7 @@ class Caches:
                     await asyncio.sleep(0)
         await self._fill_expressions()
         await self._fill_routes(state)
+        await self._fill_job_minutes()
         self._fill_index_blocks()
         for reader in list_readers(self._services).values():
             self._fill_maps(reader)
@@ -113,6 +116,20 @@ class Caches:
         for number, name in enumerate(_new_names(route_cache._COST_MAX // route_cache._ROUTE_COST - 10)):
             exchanges._cache_route(("amq.topic", name, b""))
             if not number % _PER_TURN:
+                await asyncio.sleep(0)
+
+    async def _fill_job_minutes(self) -> None:
+        """Give each job name an hour in which it has run every minute."""
+        for _, _, counts in list(self._services.gate.multiplexer.jobs.list_jobs()):
+            if len(counts._minutes) < 0.95 * job_counts.WINDOW_MINUTES:
+                counts._minutes.clear()
+                counts._before_hour = counts._before_minute
+                now = self._context.clock.wall_ms() // job_counts.MINUTE_MS
+                for minute in range(now - job_counts.WINDOW_MINUTES, now):
+                    counts.totals[job_counts.ACKED] += len(_DURATIONS_MS)
+                    for at, duration_ms in itertools.product((job_counts.WAIT, job_counts.RUN), _DURATIONS_MS):
+                        job_counts.observe(counts.totals, at, duration_ms)
+                    counts.end_minute(minute, now)
                 await asyncio.sleep(0)
 
     def _fill_index_blocks(self) -> None:

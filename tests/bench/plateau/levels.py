@@ -13,6 +13,7 @@ from sybline.state_machine import state as state_module
 from sybline.state_machine.accounts import sessions
 from sybline.state_machine.patterns import matcher
 from sybline.state_machine.queues.routing import route_cache
+from sybline.telemetry.job_counts import WINDOW_MINUTES
 from tests.bench.plateau.caches import list_readers
 
 Levels: TypeAlias = dict[str, tuple[int, int]]  # The size and the bound of each.
@@ -33,6 +34,7 @@ _LEFT_OUT: Final = {
 def measure_levels(services: Any, tail: Any) -> Levels:
     context = services.api_context
     state = context.machine()._state
+    minutes = sum(len(counts._minutes) for _, _, counts in services.gate.multiplexer.jobs.list_jobs())
     levels = {
         "producers": (len(state.producers), limits.PRODUCERS_MAX),
         "idempotency keys": (len(state.idempotency), limits.IDEMPOTENCY_KEYS_MAX),
@@ -41,6 +43,7 @@ def measure_levels(services: Any, tail: Any) -> Levels:
         "ends of connections": (len(state.sessions.end_reasons), sessions._END_REASONS_MAX),
         "log tail": (tail.bytes, tail._bytes_max),
         "job names": (services.gate.multiplexer.jobs._rows, limits.JOB_NAMES_MAX),
+        "minutes of job figures": (minutes, limits.JOB_NAMES_MAX * WINDOW_MINUTES),
         "routes": (state.route_caches._cost, route_cache._COST_MAX),
         "expressions": (matcher._programs._weight, matcher._CACHED_WEIGHT_MAX),
         "permission checks": (len(state.permitted), state_module._PERMITTED_MAX),

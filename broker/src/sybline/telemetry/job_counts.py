@@ -4,7 +4,7 @@ import math
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
-from operator import add, sub
+from operator import sub
 from typing import Final, NamedTuple
 
 from msgspec import msgpack
@@ -56,7 +56,7 @@ class JobCounts:
     def __init__(self) -> None:
         self.totals = [0] * TOTALS
         self._before_minute = self._before_hour = [0] * TOTALS
-        self._minutes: deque[tuple[int, bytes, bytes]] = deque()  # Each with its `Minute` and its totals, encoded.
+        self._minutes: deque[bytes] = deque()  # See `_pack_minute`.
 
     @property
     def is_idle(self) -> bool:
@@ -66,18 +66,29 @@ class JobCounts:
     def end_minute(self, ended: int, current: int) -> None:
         """Close the minute `ended`, and forget those that are more than an hour away from the `current` one."""
         if self.totals != self._before_minute:
-            added = list(map(sub, self.totals, self._before_minute))
-            self._minutes.append((ended, msgpack.encode(Minute.of(ended, added)), msgpack.encode(added)))
+            self._minutes.append(_pack_minute(ended, list(map(sub, self.totals, self._before_minute))))
             self._before_minute = self.totals.copy()
-        while self._minutes and abs(current - self._minutes[0][0]) > WINDOW_MINUTES:
-            self._before_hour = list(map(add, self._before_hour, msgpack.decode(self._minutes.popleft()[2])))
+        while self._minutes and abs(current - msgpack.decode(_encoded_minute(self._minutes[0]))[0]) > WINDOW_MINUTES:
+            packed = self._minutes.popleft()
+            added = msgpack.decode(packed[1 + packed[0] :])
+            self._before_hour = [each + added.get(at, 0) for at, each in enumerate(self._before_hour)]
 
     def last_hour(self, current: int) -> tuple[list[int], list[bytes]]:
         """Return the totals of the last hour, and each `Minute` with activity, encoded."""
-        minutes = [each[1] for each in self._minutes]
+        minutes = list(map(_encoded_minute, self._minutes))
         if self.totals != self._before_minute:
             minutes.append(msgpack.encode(Minute.of(current, list(map(sub, self.totals, self._before_minute)))))
         return list(map(sub, self.totals, self._before_hour)), minutes
+
+
+def _pack_minute(number: int, added: Sequence[int]) -> bytes:
+    """Join the encoded `Minute`, after its length, with the totals that are not 0. A member keeps thousands."""
+    minute = msgpack.encode(Minute.of(number, added))
+    return bytes([len(minute)]) + minute + msgpack.encode({at: each for at, each in enumerate(added) if each})
+
+
+def _encoded_minute(packed: bytes) -> bytes:
+    return packed[1 : 1 + packed[0]]
 
 
 def observe(totals: list[int], at: int, duration_ms: int) -> None:
