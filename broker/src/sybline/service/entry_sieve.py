@@ -11,6 +11,7 @@ from typing import Final
 
 from sybline import limits
 from sybline.errors import DeadlinePassed
+from sybline.replication.calls.codec import find_messages_removed_by_compaction
 from sybline.service.context import ApiContext
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.queues.scanning import ScannedMessage
@@ -47,11 +48,12 @@ def may_hold(payload: bytes, needle: str) -> bool:
 
 
 class EntrySieve:
-    """The verdicts of one member. They stay true, because an entry can only lose messages."""
+    """The verdicts of one member. They stay true, because they cover only messages that an entry had."""
 
     def __init__(self, api_context: ApiContext, wait_for_turn: Callable[[], Awaitable[None]]) -> None:
         self._log, self._wait_for_turn = api_context.log, wait_for_turn
-        self._verdicts: dict[tuple[str, int], bool] = {}  # By the needle and the index of the entry.
+        # How many of an entry's first messages lack a needle, by the needle and the index of the entry.
+        self._verdicts: dict[tuple[str, int], int] = {}
 
     async def sift(self, messages: list[ScannedMessage], needle: str, *, within_s: float) -> list[ScannedMessage]:
         """Return those that may have a needle in their content or in the error of their last nack.
@@ -77,7 +79,8 @@ class EntrySieve:
         return [
             each
             for each in messages
-            if verdicts.get((needle, each.id // _PER_ENTRY), True) or needle in each.error.casefold()
+            if each.id % _PER_ENTRY >= verdicts.get((needle, each.id // _PER_ENTRY), 0)
+            or needle in each.error.casefold()
         ]
 
     def _judge(self, needle: str, index: int) -> None:
@@ -87,4 +90,10 @@ class EntrySieve:
             return
         if not self._verdicts:
             asyncio.get_running_loop().call_later(_KEPT_S, self._verdicts.clear)
-        self._verdicts[needle, index] = may_hold(payload, needle)
+        self._verdicts[needle, index] = 0 if may_hold(payload, needle) else _count_first_bodies(payload)
+
+
+def _count_first_bodies(payload: bytes) -> int:
+    """Return the number of messages before the first missing body, whose read must start a repair if it is needed."""
+    missing = find_messages_removed_by_compaction(payload, [(0, _PER_ENTRY)])
+    return missing[0][0] if missing else _PER_ENTRY

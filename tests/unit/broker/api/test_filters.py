@@ -15,6 +15,7 @@ from structlog.testing import capture_logs
 
 from sybline import limits
 from sybline.delivery.bodies import BodyReader
+from sybline.replication.calls.codec import compact_payload
 from sybline.service import entry_sieve, scans
 from sybline.state_machine.commands import PositionRange, Purge
 from sybline.v1 import mq_pb2
@@ -190,6 +191,21 @@ async def test_a_search_finds_the_same_if_no_verdict_on_an_entry_can_be_kept(
     assert await find(client, "a", job_id="Order-10x") == []
     assert sum(reads) == 5
     assert await find(client, "a", job_id="Order-4x") == [b"4"]
+
+
+async def test_a_search_finds_a_job_whose_body_was_missing_from_its_entry_until_a_repair(
+    amqp: Amqp, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await mix_queues(amqp, client, "a", 10)
+    payload, was_read = amqp.api.log.payload, set[int]()
+
+    def read_damaged_at_first(index: int) -> bytes:
+        is_repaired = index in was_read
+        was_read.add(index)
+        return payload(index) if is_repaired else compact_payload(payload(index), [(0, 1)])
+
+    monkeypatch.setattr(amqp.api.log, "payload", read_damaged_at_first)
+    assert await find(client, "a", job_id="Order-7x") == [b"7"]
 
 
 async def test_a_search_finds_the_error_of_a_nack_which_is_not_in_the_entry_of_its_message(
