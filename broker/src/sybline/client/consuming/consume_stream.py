@@ -117,7 +117,7 @@ class ConsumeStream:
     @property
     def unconfirmed(self) -> int:
         """The number of acks that are not known to be stored, whether sent or not."""
-        return self.unsent + sum(each.messages for each in self._unconfirmed)
+        return self.unsent + sum(each.messages - each.settled for each in self._unconfirmed)
 
     @property
     def in_progress(self) -> int:
@@ -198,8 +198,8 @@ class ConsumeStream:
         """
         for acks in self._unconfirmed:
             done, returned, rejected = acks.lists
-            acks.messages -= sum(id_ in gone and id_ not in kept for id_ in (*done, *rejected))
-            acks.messages -= sum(id_ not in kept for id_ in returned)
+            acks.settled = sum(id_ in gone and id_ not in kept for id_ in (*done, *rejected))
+            acks.settled += sum(id_ not in kept for id_ in returned)
         if self.failures is not None:  # The resume itself has stored the acks that were sent.
             self.failures.retain_only(kept)
             successor.failures, self.stored_requests = self.failures, self.requests

@@ -10,7 +10,7 @@ from sybline.v1 import streams_pb2 as pb
 class Acks:
     """The acks, nacks and rejects of one request."""
 
-    __slots__ = ("delays_ms", "errors", "lists", "messages", "request")
+    __slots__ = ("delays_ms", "errors", "lists", "messages", "request", "settled")
 
     def __init__(
         self, request: int, lists: tuple[list[int], ...], delays_ms: Mapping[int, int], errors: Mapping[int, str]
@@ -20,6 +20,7 @@ class Acks:
         self.delays_ms = delays_ms
         self.errors = errors
         self.messages = sum(map(len, lists))
+        self.settled = 0  # How many of those a resume has shown to need no confirm.
 
 
 class NackedOffsets:
