@@ -78,7 +78,7 @@ def belongs_in_batch(topology: Topology, resource: Resource) -> bool:
 
 
 def group_independent(topology: Topology, resources: Iterable[Resource]) -> Iterator[list[Resource]]:
-    """Yield resources that need no batch, in order. New queues or bindings that cannot compete come together.
+    """Yield resources that need no batch, in order. New queues or bindings with distinct names come together.
 
     The first of a run comes alone, and loads the parts of the snapshot that the threads of the others then share.
     """
@@ -86,7 +86,7 @@ def group_independent(topology: Topology, resources: Iterable[Resource]) -> Iter
     def find_run(resource: Resource) -> object:
         vhost = topology.vhosts.get(topology.vhost_key(resource.vhost))
         if vhost is None or vhost.about.limits.ListFields() or "appliedGeneration" in resource.status:
-            return resource.owner  # Under a limit, the oldest resources must win.
+            return resource.owner  # Under a virtual host's own limit, the oldest resources must win.
         is_queue = resource.kind == QUEUE_KIND and not resource.target.endswith(DEAD_LETTER_SUFFIX)
         is_binding = resource.kind == BINDING_KIND and resource.spec["destinationType"] == "queue"
         return (resource.kind, vhost.name) if is_queue or is_binding else resource.owner
