@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
-from typing import Literal
+from typing import Literal, get_args
 
 from tests.bench.report import Report
 
@@ -62,7 +62,7 @@ Results = Mapping[tuple[Column, Row], Sequence[float]]  # one value of each seri
 def columns_of(table: str, results: Results) -> list[Column]:
     """Return the brokers that have a value in a table, in the same order for all tables."""
     measured = {column for column, row in results if row.table == table}
-    return [column for column in dict.fromkeys(column for column, _ in results) if column in measured]
+    return sorted(measured, key=lambda column: (get_args(Kind).index(column.kind), column.title))
 
 
 def write_all(report: Report, rows: Sequence[Row], results: Results) -> None:
