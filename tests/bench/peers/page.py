@@ -15,7 +15,7 @@ from tests.bench.peers.table import Column, Results, Row
 from tests.bench.report import Report
 
 MAIN_PAGE = "docs/performance.md"
-MACHINE = "The tables are from "  # begins a line of the main page
+MACHINE = "The tables are from one run on "  # begins a line of the main page
 SUMMARY = "Performance"
 PAGES = {  # of the tables that are not on the main page
     SUMMARY: "README.md",
@@ -53,7 +53,7 @@ def update_docs(root: Path, machine: str, rows: Sequence[Row], results: Results)
         raise ValueError(f"the docs stay as they are, because the results lack these tables: {', '.join(missing)}")
     for name in names:
         _update(root / PAGES.get(name, MAIN_PAGE), name, rows, shown)
-    _replace(root / MAIN_PAGE, rf"^({MACHINE}).*", f"one run on {machine}")
+    _replace(root / MAIN_PAGE, rf"^({MACHINE}).*", machine)
     if (cores := break_even_cores(shown)) is not None:
         _replace(root / PAGES[CAPACITY], r"(about \*\*)[\d.]+(?= cores per node)", f"{cores:.1f}")
 

@@ -223,7 +223,7 @@ def test_updating_the_docs_inserts_every_table_and_the_machine_and_keeps_the_pro
     page.update_docs(tmp_path, "a test.", ROWS, {(column, row): [77.0] for column in (OVER_AMQP, SAFE) for row in ROWS})
     after = read_lines(pages)
     assert sum(line.endswith("| 77 | 77 | 1.00 |") for line in after) == len(ROWS) + 4  # The README repeats four.
-    assert after.count(f"{page.MACHINE}one run on a test.") == 1
+    assert after.count(f"{page.MACHINE}a test.") == 1
     assert prose(after) == prose(before)
 
 
