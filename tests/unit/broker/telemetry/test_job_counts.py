@@ -4,6 +4,7 @@ import tracemalloc
 
 from msgspec import msgpack
 
+from sybline.telemetry import job_counts
 from sybline.telemetry.job_counts import ACKED, RUN, WAIT, JobCounts, Minute, observe, read_histogram
 
 FIRST = 30_000_000  # A minute of 2027.
@@ -33,8 +34,9 @@ def test_an_hour_of_a_job_name_takes_at_most_12_kib() -> None:
     tracemalloc.start()
     try:
         run_every_minute(counts := JobCounts(), 100)
-        used_bytes, _ = tracemalloc.get_traced_memory()
+        own = tracemalloc.Filter(inclusive=True, filename_pattern=job_counts.__file__)  # Other threads allocate too.
+        traces = tracemalloc.take_snapshot().filter_traces([own]).traces
     finally:
         tracemalloc.stop()
     assert not counts.is_idle
-    assert used_bytes <= 12 * 1024
+    assert 0 < sum(each.size for each in traces) <= 12 * 1024
