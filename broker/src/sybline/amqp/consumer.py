@@ -10,8 +10,9 @@ from msgspec import structs
 from sybline import limits
 from sybline.amqp.intake import ITEM_OVERHEAD_BYTES
 from sybline.amqp_codec.fields import encode_short_string
-from sybline.delivery.consumer import Consumer, merge_ranges
+from sybline.delivery.consumer import Consumer
 from sybline.delivery.in_flight import LARGE_BYTES
+from sybline.delivery.settlements import merge_ranges
 from sybline.state_machine.commands import Nack, NackWithError, PositionRange, Reject, RejectWithError
 from sybline.state_machine.metadata.sizes import average_size
 from sybline.state_machine.replies import Delivery
@@ -78,7 +79,7 @@ class AmqpConsumer:
     @property
     def has_uncommitted_nack(self) -> bool:
         """Return whether a nack or reject is buffered or in flight."""
-        return self._last_nack > self.consumer.settled_tag
+        return self._last_nack > self.consumer.settlements.committed_tag
 
     def set_prefetch(self, messages: int) -> None:
         """Set the prefetch count for the next `refill_credit`. With 0, or in no-ack mode, the maximum applies."""

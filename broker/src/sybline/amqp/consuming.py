@@ -101,7 +101,7 @@ class ChannelConsumers:
         consumer = owner.consumer
         while consumer.cancelled:
             self.send_notice(consumer.cancelled.pop(0))
-        if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.too_late:
+        if owner.is_cancelled or consumer.is_draining or consumer.failure or consumer.settlements.too_late:
             asyncio.get_running_loop().call_soon(self._handle_consumer_failure_or_cancel, owner)
         elif consumer.has_pending_deliveries:
             self._sender.schedule_send(owner, self._send_next_batch)
@@ -236,7 +236,7 @@ class ChannelConsumers:
         due = [(each, each.settlements) for each in self.list_settling()]
         for owner, tag in due:
             self._context.gate.multiplexer.end_linger()
-            while owner.consumer.settled_tag < tag and not (owner.is_closed or owner.has_failed):
+            while owner.consumer.settlements.committed_tag < tag and not (owner.is_closed or owner.has_failed):
                 await self._wait_for_change()
 
     async def _wait_for_change(self) -> None:
@@ -280,11 +280,12 @@ class ChannelConsumers:
             owner.has_failed = True
             self._fail(failure)
             self._wake_waiters()
-        elif consumer.too_late and consumer.is_resumable:  # Closing the channel would repeat its other jobs too.
+        elif consumer.settlements.too_late and consumer.is_resumable:
+            # Closing the channel would repeat its other jobs too.
             log.warning("amqp_ack_too_late", queue=consumer.queue, user=consumer.login.account)
-            consumer.too_late = 0
+            consumer.settlements.too_late = 0
             self.on_change(owner)
-        elif consumer.too_late:
+        elif consumer.settlements.too_late:
             self._fail(precondition_failed("a message was acked after its lease had expired, so it may run twice"))
         elif (rejected := machine.authenticate(self._client.login)) is not None:
             self._fail(rejected)

@@ -14,8 +14,8 @@ from sybline.amqp.locks import take_over_queue
 from sybline.amqp.receiving import ConsumeMethods
 from sybline.amqp_codec import methods
 from sybline.amqp_codec.extensions import RESUME_QUEUE
-from sybline.delivery.consumer import merge_ranges
 from sybline.delivery.resumption import ConsumerResumeState
+from sybline.delivery.settlements import merge_ranges
 from sybline.service.amqp_model.errors import precondition_failed
 from sybline.state_machine.accounts import lineage
 from sybline.state_machine.commands import Ack, Caller, CloseSession, PositionRange

@@ -19,7 +19,7 @@ from sybline.amqp.order import route
 from sybline.amqp.publisher import AmqpPublisher
 from sybline.amqp.tags import Unsettled
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX
-from sybline.delivery.consumer import merge_ranges
+from sybline.delivery.settlements import merge_ranges
 from sybline.state_machine.commands import FreeUniqueKeys, PositionRange
 from sybline.state_machine.reads.order import Headroom
 

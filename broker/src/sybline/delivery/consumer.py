@@ -1,4 +1,4 @@
-"""One consumer of a queue: its credit, its leases, and its acks until they are committed (T-3 to T-5).
+"""One consumer of a queue: its credit and its leases (T-3 to T-5).
 
 Each consumer has a session of its own, so the replicated state records who holds which message. The protocol handler
 (gRPC or AMQP) calls the methods, and is notified through `on_change` when there is something to send.
@@ -7,8 +7,6 @@ Each consumer has a session of its own, so the replicated state records who hold
 import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
-from operator import attrgetter
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -17,21 +15,20 @@ from sybline import limits
 from sybline.clock import Clock
 from sybline.delivery import lookahead
 from sybline.delivery.batcher import BATCH_WEIGHT_MAX, OnOutcome, Outcome
-from sybline.delivery.cutting import Settling, split_by_messages
 from sybline.delivery.fetch import Fetch
 from sybline.delivery.job_counter import NO_STARTS
 from sybline.delivery.multiplexer import Multiplexer
+from sybline.delivery.processing_rate import ProcessingRateEstimate
 from sybline.delivery.rows import Rows
+from sybline.delivery.settlements import Settlements, merge_ranges
 from sybline.delivery.shared_credit import SharedCredit
 from sybline.errors import NoLeader, Overloaded, SyblineError
 from sybline.jobs.endings import Ending
 from sybline.state_machine.cancelling.tables import CancelledLeases
 from sybline.state_machine.commands import (
-    Ack,
     Caller,
     CloseSession,
     LeaseMessages,
-    MarkEnding,
     Nack,
     NackUnsent,
     PositionRange,
@@ -46,8 +43,6 @@ from sybline.util.tasks import ignore
 LEASE_MS: Final = 15_000  # The messages of a dead member are requeued within this time.
 LEASE_BYTES: Final = 1 * limits.MIB  # Body bytes per lease, which always has at least one message.
 RETRY_S: Final = 0.5  # The delay before retrying a command that was definitely not applied.
-_LEASE_S_MAX: Final = 0.05  # A lease that takes longer has met an election, and says nothing about the next one.
-_position = attrgetter("position")
 
 
 class ConsumerIdentity(NamedTuple):
@@ -58,49 +53,6 @@ class ConsumerIdentity(NamedTuple):
     holder: Caller  # The consumer's own session, which holds its leases.
     subscription: str = ""  # The name under which the client's next consumer continues this one (T-9).
     is_poller: bool = False  # It has no credit and no subscription, and leases only with `fetch`.
-
-
-class _Settlement:
-    """The acks and nacks that were submitted in one flush."""
-
-    __slots__ = ("pending", "ranges", "retry_until_s", "tag")
-
-    def __init__(self, tag: int, commands: int, ranges: int) -> None:
-        self.tag = tag
-        self.pending = commands
-        self.ranges = ranges
-        self.retry_until_s = 0.0
-
-
-class _ProcessingRateEstimate:
-    """Estimates how many messages a consumer processes during the round trip of one lease command.
-
-    An idle consumer may lease that many at once, even if this exceeds an equal split among the idle consumers. It
-    processes the extra messages sooner than another lease command could deliver them, and commands and responses are
-    saved. A slow consumer gets only its part of the equal split.
-    """
-
-    __slots__ = ("_asked_s", "_clock", "_lease_s", "_leased_s", "_messages", "messages_per_lease")
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self.messages_per_lease = 0
-        self._asked_s = self._leased_s = self._lease_s = 0.0
-        self._messages = 0  # leased since it was idle
-
-    def on_lease_requested(self) -> None:
-        self._asked_s = self._clock.monotonic_s()
-
-    def on_lease(self, messages: int, *, is_idle: bool) -> None:
-        if is_idle:
-            self._leased_s = now_s = self._clock.monotonic_s()
-            self._lease_s = min(now_s - self._asked_s, _LEASE_S_MAX)
-            self._messages = 0
-        self._messages += messages
-
-    def on_idle(self) -> None:
-        busy_s = self._clock.monotonic_s() - self._leased_s
-        self.messages_per_lease = int(self._messages * self._lease_s / busy_s) if busy_s > 0 else 0
 
 
 class Consumer:
@@ -150,20 +102,12 @@ class Consumer:
         self._reserved = 0
         self._ahead: lookahead.Lookahead | None = None  # Only a worker has one. Its messages take no credit.
         self._lease_max = BATCH_WEIGHT_MAX  # Messages that make about that many ranges, judging by the last lease.
-        self._pace = _ProcessingRateEstimate(clock)
+        self._pace = ProcessingRateEstimate(clock)
         self._has_asked = False
         self._pause: asyncio.TimerHandle | None = None  # It asks for no lease until this fires, or an ack commits.
         self._leases: deque[Sequence[Delivery]] = deque()  # Granted, and not yet taken by the adapter.
         self._is_sending = False  # The bytes of the last lease are not yet deducted from the byte credit.
-        # Acks and nacks:
-        self.settled_tag = 0  # Everything up to this tag of `settle` is committed.
-        self.too_late = 0  # Messages that were acked or nacked after their lease was lost.
-        self.unsettled_ranges = 0  # Ranges whose ack or nack is not committed. The adapter bounds them.
-        self._tag = 0
-        self._acked: list[PositionRange] = []
-        self._others: list[Nack | Reject] = []
-        self._endings: dict[int, Ending] = {}  # By id, until the message is acked or nacked.
-        self._settlements: deque[_Settlement] = deque()
+        self.settlements = Settlements(multiplexer, machine, clock, self.holder, self.queue, RETRY_S, LEASE_MS / 1000)
 
     @property
     def queue_timeout_ms(self) -> int:
@@ -194,7 +138,8 @@ class Consumer:
         if self.credit_bytes is not None:
             self.credit_bytes += body_bytes
         self.schedule_if_ready()
-        if self._acked and not self.unacked and (self.credit == 1 or (self._shared and self._shared.is_idle)):
+        has_acked_all = self.settlements.acked and not self.unacked
+        if has_acked_all and (self.credit == 1 or (self._shared and self._shared.is_idle)):
             self._multiplexer.flush_if_stalled(self.key)  # With prefetch 1 or with slots, it idles until the commit.
 
     def share_credit(self, shared: SharedCredit) -> None:
@@ -214,7 +159,7 @@ class Consumer:
         if self._machine().active_consumer(self.key) not in (None, self.holder.consumer):
             return 0
         # Once an ack is committed, a limit on unacked messages lets the next one through.
-        expected = self.unsettled_ranges if self._shared and self._shared.has_order else 0
+        expected = self.settlements.pending_ranges if self._shared and self._shared.has_order else 0
         expected += self._multiplexer.scheduler.count_leasable(self.key)
         if self._ahead is not None:
             expected += self._ahead.messages + self._ahead.requested
@@ -457,23 +402,13 @@ class Consumer:
             machine.lease_scheduling_info(self.key), "is_throttled", False
         )
         if has_effect and self.uses_leases and self._has_session:
-            self._endings[position] = self._endings.get(position, Ending.USUAL) | ending
-
-    def _take_endings(self, commands: Sequence[Ack | Nack | Reject]) -> list[MarkEnding]:
-        """Return the marks that must precede these commands. So each delivery returns its tokens at most once."""
-        found: dict[tuple[bool, bool], list[PositionRange]] = {}
-        for command in commands:
-            for at in (at for each in command.ranges for at in range(each.position, each.position + each.count)):
-                if (ending := self._endings.pop(at, None)) and not isinstance(command, Nack):
-                    flags = Ending.UNSTARTED in ending, Ending.UNSTORED in ending and isinstance(command, Reject)
-                    found.setdefault(flags, []).append(PositionRange(at, 1))
-        return [MarkEnding(self.holder, self.queue, merge_ranges(ranges), *flags) for flags, ranges in found.items()]
+            self.settlements.note_ending(position, ending)
 
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         """Ack, nack or reject messages.
 
         `tag` is a sequence number that must increase with each call. Once this call's changes are committed,
-        `settled_tag` is at least `tag`.
+        `settlements.committed_tag` is at least `tag`.
         """
         ranges = [*acked, *(each for command in others for each in command.ranges)] if others else acked
         messages = sum([each.count for each in ranges])
@@ -482,8 +417,9 @@ class Consumer:
             self._pace.on_idle()
         self._free_shared_credit()
         if not self._has_session:  # It has never leased a message.
-            self.too_late += messages - sum(each.count for each in self._machine().deleted_among(self.key, ranges))
-            self.settled_tag = tag
+            deleted = self._machine().deleted_among(self.key, ranges)
+            self.settlements.too_late += messages - sum(each.count for each in deleted)
+            self.settlements.committed_tag = tag
             self._on_change()
             return
         if self._ahead is not None:
@@ -492,78 +428,32 @@ class Consumer:
             self._ahead = lookahead.Lookahead(self._clock, self._return_unsent)
         if self._multiplexer.jobs.running:
             self._multiplexer.jobs.note_ended(self.key, self.holder.consumer, merge_ranges(list(ranges)))
-        self._tag = tag
+        self.settlements.last_tag = tag
         self._buffer_settlement(acked, others, len(ranges))
 
     def _buffer_settlement(self, acked: Sequence[PositionRange], others: Sequence[Nack | Reject], ranges: int) -> None:
-        if not (self._acked or self._others):
+        if not self.settlements.is_buffering:
             is_ahead = self._ahead is not None and self._ahead.messages  # Its next lease will need a commit anyway.
             self._multiplexer.defer(self._submit_settlement, lookahead.HOLD_S if is_ahead else 0.0)
-        self._acked += acked
-        self.unsettled_ranges += ranges
+        self.settlements.add(acked, others, ranges)
         if others:
-            self._others += others
             self._multiplexer.request_flush()  # Another consumer may be waiting for these messages.
 
     @property
     def is_settled(self) -> bool:
         """Return whether all acks and nacks are committed."""
-        return not self.unsettled_ranges
+        return not self.settlements.pending_ranges
 
     def _submit_settlement(self) -> None:
-        acked, self._acked = self._acked, []
-        commands: list[Ack | Nack | Reject] = [*self._others]
-        self._others.clear()
-        ranges = len(acked) + sum([len(each.ranges) for each in commands])
-        if acked:
-            commands.insert(0, Ack(self.holder, self.queue, merge_ranges(acked), batch=True, is_final=True))
-        if commands:
-            marks = self._take_endings(commands) if self._endings else ()
-            weighed = [part for command in (*marks, *commands) for part in self._split_commands(command)]
-            settlement = _Settlement(self._tag, len(weighed), ranges)
-            self._settlements.append(settlement)
-            for command, weight in weighed:
-                self._submit(settlement, command, weight)
+        self.settlements.submit(self._on_settled)
 
-    def _split_commands(self, command: Settling) -> list[tuple[Settling, int]]:
-        """Split an ack or nack into commands of bounded cost, and return (command, extra batch weight) pairs."""
-        if sum([each.count for each in command.ranges]) <= BATCH_WEIGHT_MAX:
-            return [(command, 0)]
-        held = len(self._machine().leased_keys(self.key, self.holder.consumer))
-        if type(command) is Ack and max(held, len(command.ranges)) <= BATCH_WEIGHT_MAX:  # Long runs are cheap to ack.
-            return [(command, held)]
-        return [(each, BATCH_WEIGHT_MAX) for each in split_by_messages(command)]
-
-    def _submit(self, settlement: _Settlement, command: Settling, weight: int) -> None:
-        self._multiplexer.submit(command, partial(self._on_settled, settlement, command, weight), weight=weight)
-
-    def _on_settled(self, settlement: _Settlement, command: Settling, weight: int, outcome: Outcome) -> None:
-        if isinstance(outcome, AckResult | Done):  # The latter is the reply to a Nack of undelivered messages.
-            if type(outcome) is AckResult and outcome.failed:
-                self.too_late += sum(each.count for each in self._machine().without_deleted(self.key, outcome.failed))
-            settlement.pending -= 1
+    def _on_settled(self, outcome: Outcome) -> None:
+        if isinstance(outcome, AckResult | Done):
             self._resume_leasing()
-            settlements = self._settlements
-            while settlements and not settlements[0].pending:
-                done = settlements.popleft()
-                self.settled_tag = done.tag
-                self.unsettled_ranges -= done.ranges
             self._free_shared_credit()
-        elif isinstance(outcome, NoLeader | Overloaded) and self._may_retry(settlement):
-            asyncio.get_running_loop().call_later(RETRY_S, self._submit, settlement, command, weight)
-            return
         else:
             self._fail(outcome)
         self._on_change()
-
-    def _may_retry(self, settlement: _Settlement) -> bool:
-        """Return whether to retry a failed ack or nack.
-
-        Retries continue for LEASE_MS, so that a brief cluster stall does not close every consumer.
-        """
-        now_s = self._clock.monotonic_s()
-        settlement.retry_until_s = settlement.retry_until_s or now_s + LEASE_MS / 1000
-        return now_s < settlement.retry_until_s
 
     # --- the end ---
     def stop_leasing(self) -> None:
@@ -614,19 +504,3 @@ class Consumer:
 
 def _ranges_of(deliveries: Sequence[Delivery]) -> list[PositionRange]:
     return [PositionRange(each.position, each.count) for each in deliveries]
-
-
-def merge_ranges(ranges: list[PositionRange]) -> tuple[PositionRange, ...]:
-    """Return the ranges sorted and disjoint. Adjacent ones are joined, but never across log entries."""
-    if len(ranges) == 1:
-        return (ranges[0],)
-    ranges.sort(key=_position)
-    merged: list[PositionRange] = []
-    start = end = ranges[0].position
-    for each in ranges:
-        position = each.position
-        if position > end or (position == end != start and not position % limits.BATCH_MESSAGES_MAX):
-            merged.append(PositionRange(start, end - start))
-            start = position
-        end = max(end, position + each.count)
-    return (*merged, PositionRange(start, end - start))

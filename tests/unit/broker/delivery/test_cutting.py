@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from sybline.delivery import batcher, consumer, consumers, cutting
+from sybline.delivery import batcher, consumer, consumers, cutting, settlements
 from sybline.state_machine.commands import Caller, Nack, PositionRange, Reject, RenewAll
 from sybline.state_machine.queues.queue import Queue
 from tests.support.replicas import batch, ranges_of
@@ -16,7 +16,7 @@ MOST = 10
 
 @pytest.fixture(autouse=True)
 def small_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (batcher, consumer, consumers, cutting):
+    for module in (batcher, consumer, consumers, cutting, settlements):
         monkeypatch.setattr(module, "BATCH_WEIGHT_MAX", MOST)
 
 
@@ -83,10 +83,10 @@ async def test_mass_ack_or_nack_is_split_over_several_log_entries(kind, monkeypa
     scene = Scene()
     worker = await holding(scene, 95)
     calls, own = count_by_entry(scene, monkeypatch, "end_lease"), worker.consumer
-    ranges = consumer.merge_ranges(list(ranges_of(worker.received)))
+    ranges = settlements.merge_ranges(list(ranges_of(worker.received)))
     own.settle(1, () if kind else ranges, [kind(own.holder, "q", ranges)] if kind else ())
-    await wait_for(lambda: own.settled_tag == 1, what="all is committed", poll_s=0)
-    assert (sum(calls.values()), max(calls.values()), own.too_late) == (95, MOST, 0)
+    await wait_for(lambda: own.settlements.committed_tag == 1, what="all is committed", poll_s=0)
+    assert (sum(calls.values()), max(calls.values()), own.settlements.too_late) == (95, MOST, 0)
 
 
 def test_nack_split_into_several_commands_keeps_the_requeue_delay_of_each_message() -> None:

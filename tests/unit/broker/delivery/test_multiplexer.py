@@ -271,7 +271,11 @@ async def test_the_acks_of_several_requests_become_one_command_even_if_they_over
     for positions in (worker.received[2:], worker.received[:2], worker.received[1:2]):
         worker.ack(positions)
     await until(lambda: worker.consumer.is_settled, "the acks are committed")
-    assert (scene.kinds(), worker.consumer.settled_tag, worker.consumer.too_late) == (["Ack"], 3, 0)
+    assert (scene.kinds(), worker.consumer.settlements.committed_tag, worker.consumer.settlements.too_late) == (
+        ["Ack"],
+        3,
+        0,
+    )
     assert scene.log.machine.queue("q").counters.settled == 3
 
 

@@ -260,14 +260,14 @@ class ConsumeStream:
     async def _read_requests(self, request: pb.ConsumeRequest) -> None:
         self._handle_request(request)
         while True:
-            while self._consumer.unsettled_ranges >= CREDIT_MAX:
+            while self._consumer.settlements.pending_ranges >= CREDIT_MAX:
                 await self._reader.wait()
             if not await read_each(self._call.context, self._on_raw_request):
                 return
 
     def _on_raw_request(self, raw: bytes) -> bool:
         self._handle_request(decode_request(pb.ConsumeRequest, raw))
-        return self._consumer.unsettled_ranges < CREDIT_MAX
+        return self._consumer.settlements.pending_ranges < CREDIT_MAX
 
     def _on_requests_ended(self, reading: "asyncio.Task[None]") -> None:
         retrieve_exception(reading)
@@ -379,7 +379,7 @@ class ConsumeStream:
         consumer = self._consumer
         if isinstance(consumer, StreamReader) and consumer.missed != self._missed:
             return True
-        if consumer.settled_tag == self._answered:
+        if consumer.settlements.committed_tag == self._answered:
             return False
         is_awaited = self._awaited > self._answered or self._is_half_closed or consumer.failure is not None
         if is_awaited or (consumer.uses_leases and not self._gate.multiplexer.is_busy):
@@ -412,9 +412,9 @@ class ConsumeStream:
         while consumer.cancelled:
             notice = consumer.cancelled.pop()
             response.cancelled.add(ids=notice.ids, by=notice.by, terminate=notice.terminate)
-        if consumer.settled_tag != self._answered:
-            self._answered, self._held_until_s = consumer.settled_tag, 0.0
-            response.answered, response.answered_too_late = self._answered, consumer.too_late
+        if consumer.settlements.committed_tag != self._answered:
+            self._answered, self._held_until_s = consumer.settlements.committed_tag, 0.0
+            response.answered, response.answered_too_late = self._answered, consumer.settlements.too_late
         if isinstance(consumer, StreamReader) and (consumer.missed != self._missed or consumer.has_filter):
             self._missed = response.stream.missed = consumer.missed
             response.stream.start_offset, response.stream.next_offset = consumer.start_offset, consumer.read_offset

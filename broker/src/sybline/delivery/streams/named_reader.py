@@ -166,8 +166,8 @@ class OffsetStoringReader(StreamReader):
                 self._nack(command)
             else:
                 self._count_skipped_messages((command,))
-        self._tag = tag
-        self.unsettled_ranges += 1
+        self.settlements.last_tag = tag
+        self.settlements.pending_ranges += 1
         self._schedule_offset_store()
 
     def _nack(self, command: Nack) -> None:
@@ -188,7 +188,8 @@ class OffsetStoringReader(StreamReader):
         if not self._is_closed:
             command = self._build_store_offset()
             self._turns.own_entries += 1
-            self._multiplexer.submit(command, partial(self._on_stored, command, self._tag, self.unsettled_ranges))
+            tag, settlements = self.settlements.last_tag, self.settlements.pending_ranges
+            self._multiplexer.submit(command, partial(self._on_stored, command, tag, settlements))
 
     def _build_store_offset(self) -> StoreOffset:
         # A standby has forgotten its unacked messages, and its claim may be committed before this.
@@ -201,9 +202,10 @@ class OffsetStoringReader(StreamReader):
         if _is_fenced(outcome) and not self._is_closed:
             self._find_stream()
         if isinstance(outcome, Done) or (_is_fenced(outcome) and self._may_stand_by and self.failure is None):
-            self._stored, self.settled_tag, self._is_storing, self._retry_until_s = command.offset, tag, False, 0.0
-            self.unsettled_ranges -= settlements
-            if self.unsettled_ranges or self._build_store_offset().offset > self._stored:
+            self._stored, self._is_storing, self._retry_until_s = command.offset, False, 0.0
+            self.settlements.committed_tag = tag
+            self.settlements.pending_ranges -= settlements
+            if self.settlements.pending_ranges or self._build_store_offset().offset > self._stored:
                 self._schedule_offset_store()
         elif isinstance(outcome, SyblineError) and now_s < self._retry_until_s:
             asyncio.get_running_loop().call_later(RETRY_S, self._store_offset)

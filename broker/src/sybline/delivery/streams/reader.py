@@ -179,7 +179,7 @@ class StreamReader(Consumer):
     def settle(self, tag: int, acked: Sequence[PositionRange], others: Sequence[Nack | Reject] = ()) -> None:
         self._free_credit(acked, others)
         self._count_skipped_messages(others)
-        self.settled_tag = tag
+        self.settlements.committed_tag = tag
         self._on_change()
 
     def _count_skipped_messages(self, commands: Sequence[Nack | Reject]) -> None:
