@@ -34,10 +34,8 @@ from sybline.service.validation import (
     invalid,
 )
 from sybline.state_machine.accounts.admin import SET_PASSWORD_NEEDS
-from sybline.state_machine.accounts.roles import has_mailbox_patterns, has_named_topology_permissions
 from sybline.state_machine.commands import (
     ChangePassword,
-    CreateRole,
     CreateUser,
     NewRole,
     PasswordHash,
@@ -191,17 +189,7 @@ class AccountMethods:
         """Create a role from its JSON document. Duplicate actions are merged, and the merged permission is logged."""
         check_role_document(request.role)
         document = _parse_role(request.role)
-        await self._gate.authorize(call, Action.CREATE_ROLE)
-        command = CreateRole(
-            call.caller,
-            document.name,
-            request.role,
-            document.permissions,
-            has_patterns=document.has_patterns,
-            has_mailboxes=has_mailbox_patterns(document.permissions),
-            has_names=has_named_topology_permissions(document.permissions),
-        )
-        await self._gate.execute(call, command)
+        await self._changes.create_role(call, request.role, document)
         if document.merged:
             in_force = {each.action: show_permission(each)[:_LOGGED_CHARACTERS_MAX] for each in document.merged}
             log.warning("role_entries_merged", role=document.name, in_force=in_force)

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from sybline.auth.role_documents import RoleDocument
 from sybline.service.call import Call
 from sybline.service.error_mapping import rejection_error, unknown_user_error
 from sybline.service.gate import Gate
@@ -82,6 +83,20 @@ class AccountOperations:
         return reply.count
 
     # --- roles ---
+    async def create_role(self, call: Call, raw: str, document: RoleDocument) -> None:
+        """Create a role from the text `raw`. An existing role is never replaced."""
+        await self._gate.authorize(call, Action.CREATE_ROLE)
+        command = commands.CreateRole(
+            call.caller,
+            document.name,
+            raw,
+            document.permissions,
+            has_patterns=document.has_patterns,
+            has_mailboxes=has_mailbox_patterns(document.permissions),
+            has_names=has_named_topology_permissions(document.permissions),
+        )
+        await self._gate.execute(call, command)
+
     async def put_role(
         self, call: Call, name: str, raw: str, permissions: tuple[Permission, ...], expressions: tuple[str, ...]
     ) -> None:

@@ -465,14 +465,16 @@ class ListRolesResponse(_message.Message):
     def __init__(self, roles: _Optional[_Iterable[_Union[Role, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
 
 class PutRoleRequest(_message.Message):
-    __slots__ = ("name", "rights", "expressions")
+    __slots__ = ("name", "rights", "expressions", "create_only")
     NAME_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
     EXPRESSIONS_FIELD_NUMBER: _ClassVar[int]
+    CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     name: str
     rights: _containers.RepeatedCompositeFieldContainer[Right]
     expressions: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., expressions: _Optional[_Iterable[str]] = ...) -> None: ...
+    create_only: bool
+    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., expressions: _Optional[_Iterable[str]] = ..., create_only: _Optional[bool] = ...) -> None: ...
 
 class PutRoleResponse(_message.Message):
     __slots__ = ()

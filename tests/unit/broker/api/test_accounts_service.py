@@ -136,6 +136,17 @@ async def test_put_role_rejects_unknown_actions_and_invalid_resource_patterns(
         await call("PutRole", name="clerk", rights=[right])
 
 
+async def test_create_only_can_be_repeated_and_never_replaces_a_role(call: Call) -> None:
+    rights = [pb.Right(action="GetMessages", allow=["orders.*"])]
+    for _ in range(2):
+        await call("PutRole", name="clerk", rights=rights, create_only=True)
+    with refused("ALREADY_EXISTS", "role 'clerk' already exists"):
+        await call("PutRole", name="clerk", rights=[pb.Right(action="GetMessages", allow=["*"])], create_only=True)
+    with refused("INVALID_ARGUMENT", "expressions must be empty with create_only"):
+        await call("PutRole", name="clerk", rights=rights, expressions=["", "", ""], create_only=True)
+    assert [list(role.rights) for role in (await call("ListRoles", prefix="clerk")).roles] == [rights]
+
+
 async def test_check_access_explains_a_denial_and_needs_list_accounts_to_check_another_user(
     api: Api, client: Client, call: Call
 ) -> None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from sybline.cli.commands import roles
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.permissions.questions import AccessQuery
@@ -36,6 +37,17 @@ async def test_allow_neither_assigns_nor_changes_a_role_that_is_not_only_the_use
     assert [role.permissions for role in machine.roles() if role.name == "user.eve"] == [READ_ALL]
     await typed("users delete eve --yes")
     assert [each for each in machine.role_names() if "eve" in each] == ["user.eve"] * ("bob/" in holders)
+
+
+@AT_BOTH_VERSIONS
+async def test_create_keeps_a_role_that_someone_else_has_created_since_it_looked(api, typed, monkeypatch):
+    async def find_nothing_yet(client, name):
+        api.log.apply(c.CreateRole(api.admin, name, "{}", READ_ALL))
+
+    monkeypatch.setattr(roles, "find_role", find_nothing_yet)
+    status, output = await typed("roles create clerk --allow PeekQueue:*")
+    assert (status, "already exists" in output) == (1, True)
+    assert [role.permissions for role in api.log.machine.roles() if role.name == "clerk"] == [READ_ALL]
 
 
 @AT_BOTH_VERSIONS

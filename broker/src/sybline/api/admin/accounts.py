@@ -303,7 +303,12 @@ class AccountAdministration:
         check_role_document("".join(request.expressions))
         if len(request.expressions) not in (0, 3):
             raise invalid("expressions", "expressions must be empty, or have three entries: configure, write and read")
-        await self._changes.put_role(call, document.name, raw, document.permissions, tuple(request.expressions))
+        if not request.create_only:
+            await self._changes.put_role(call, document.name, raw, document.permissions, tuple(request.expressions))
+        elif request.expressions:
+            raise invalid("expressions", "expressions must be empty with create_only")
+        else:
+            await self._changes.create_role(call, raw, document)
         return b""
 
     async def delete_role(self, call: Call, request: pb.DeleteRoleRequest) -> bytes:

@@ -104,12 +104,16 @@ async def _create_role(client: MemberClient, arguments: Namespace) -> CommandRes
         raise CommandFailed(
             f"role {role.name} already exists with different permissions; `sybline roles put` replaces them"
         )
-    return await _put_role(client, arguments)
+    return await _store_role(client, arguments, create_only=role is None)  # Someone else may create it meanwhile.
 
 
 @ROLES.command("put", "create a role, or replace its permissions", *_DEFINITION)
 async def _put_role(client: MemberClient, arguments: Namespace) -> CommandResult:
-    request = pb.PutRoleRequest(name=arguments.name, rights=_read_permissions(arguments))
+    return await _store_role(client, arguments, create_only=False)
+
+
+async def _store_role(client: MemberClient, arguments: Namespace, *, create_only: bool) -> CommandResult:
+    request = pb.PutRoleRequest(name=arguments.name, rights=_read_permissions(arguments), create_only=create_only)
     response = await client.call_with_retries("Accounts.PutRole", request)
     return CommandResult(response, f"role {arguments.name}: {_format_permissions(request.rights)}")
 
