@@ -235,6 +235,8 @@ async def test_scheduler_of_the_last_release_doubles_no_run_beside_a_new_one(tmp
         await wait_for_runs(beats, 3)
         old.kill()
         await wait_for_runs(beats, 2)
-        assert (min(steps_s(beats, "every 1")), steps_s(beats, "every 2")) == (1, {2})
+        assert [min(steps_s(beats, f"every {each}")) for each in (1, 2)] == [1, 2]
+        # An interval counts from its first run, which is late if the scheduler starts slowly.
+        assert {later - earlier for earlier, later in pairwise(beats.dues_s("every 2")[1:])} == {2}
         assert min(steps_s(beats, "own")) > 0.99
         assert [len(beats.seen[each]) for each in ("clocked", "one-off", "own one-off")] == [1, 1, 1]

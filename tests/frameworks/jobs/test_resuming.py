@@ -11,6 +11,7 @@ from urllib.parse import quote, urlsplit
 import pytest
 
 import sybline
+from sybline.cli.member_client import CallFailed
 from sybline.v1 import queues_pb2, vhosts_pb2
 from tests.support import releases
 from tests.support.admin_cli import ask
@@ -90,7 +91,12 @@ class Scene:
 
     async def has_consumer(self) -> bool:
         request = queues_pb2.GetQueueRequest(name="jobs", with_consumers=True)
-        found = await ask(self.cluster[self.path.member].address, "Queues.GetQueue", request)
+        try:
+            found = await ask(self.cluster[self.path.member].address, "Queues.GetQueue", request)
+        except CallFailed as error:
+            if error.reason != "QUEUE_NOT_FOUND":
+                raise
+            return False  # dramatiq reports that it is ready before its consumers declare their queues.
         return any(each.prefetch and each.member == f"member-{self.path.member}" for each in found.queue.consumers)
 
     @property

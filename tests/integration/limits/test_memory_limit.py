@@ -7,12 +7,14 @@ import hashlib
 import json
 import os
 import re
+import urllib.error
 import urllib.request
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 import sybline
@@ -22,7 +24,7 @@ from sybline.v1 import mq_pb2
 from tests.support.client import Client, logged_in
 from tests.support.cluster import ADMIN, ADMIN_PASSWORD, STEADY, Cluster, Member
 from tests.support.memory_limit import memory_group, program_in
-from tests.support.waiting import HANG_S
+from tests.support.waiting import HANG_S, wait_until
 
 pytestmark = pytest.mark.integration
 LIMIT_BYTES = 128 * limits.MIB
@@ -58,7 +60,7 @@ def check_alive(cluster: Cluster, after: str) -> None:
 
 
 class ByCall:
-    """A client with a connection and a session of its own. It never retries, so any rejection fails the test."""
+    """A client with a connection and a session of its own. It never retries by itself."""
 
     def __init__(self, member: Member, client: Client, stack: contextlib.AsyncExitStack) -> None:
         self.member, self.client, self.stack = member, client, stack
@@ -113,6 +115,22 @@ class ByRest(ByCall):
         return base64.b64decode(message["data"])
 
 
+async def publish_despite_alarms(client: ByCall, body: bytes) -> None:
+    """The burst's peak is about at the watermark, so it may raise the alarm. Any other rejection fails the test."""
+
+    async def is_stored() -> bool:
+        try:
+            await client.publish(body)
+        except (grpc.aio.AioRpcError, urllib.error.HTTPError) as error:
+            text = error.details() if isinstance(error, grpc.aio.AioRpcError) else error.read().decode()
+            if "memory is almost full" not in text:
+                raise
+            return False
+        return True
+
+    await wait_until(is_stored, what="the alarm has cleared", poll_s=0.5)
+
+
 def digests(bodies: list[bytes]) -> list[bytes]:
     return sorted(hashlib.sha256(body).digest() for body in bodies)
 
@@ -133,7 +151,7 @@ async def test_members_with_128_mib_survive_twelve_concurrent_3_mb_messages(smal
                 await clients[-1].open()
             check_alive(small, "logins")
             bodies = [os.urandom(BODY_BYTES) for _ in clients]
-            await asyncio.gather(*(client.publish(body) for client, body in zip(clients, bodies, strict=True)))
+            await asyncio.gather(*map(publish_despite_alarms, clients, bodies))
             check_alive(small, f"publishes at {place}")
             consumed = await asyncio.gather(*(client.consume() for client in clients))
             check_alive(small, f"consumers at {place}")
