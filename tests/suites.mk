@@ -53,7 +53,7 @@ lowest:  ## quick tests with the oldest Python and packages that pyproject.toml 
 	.venv-tools/bin/uv pip compile -q --resolution lowest-direct --python build/lowest/bin/python --all-extras pyproject.toml \
 	  >build/lowest.txt
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python -r build/lowest.txt \
-	  $$(sed -nE 's/^((django|hypothesis|pytest|pika|pamqp|cronsim|greenlet|promql-parser)[a-z-]*==[^ ;]+).*/\1/p' requirements/dev.txt)
+	  $$(sed -nE 's/^((django|hypothesis|pytest|pika|pamqp|cronsim|gevent|promql-parser)[a-z-]*==[^ ;]+).*/\1/p' requirements/dev.txt)
 	.venv-tools/bin/uv pip install -q --python build/lowest/bin/python --no-deps -e .
 	build/lowest/bin/python -m pytest -n $(WORKERS) -m "not integration and not kubernetes" $(LOWEST_TESTS)
 

@@ -221,7 +221,7 @@ def downgraded(tmp_path_factory, wheel):
     """All extras and the tools of the tests, after an application has downgraded the client's packages."""
     install = Install(tmp_path_factory.mktemp("downgraded"), wheel, ",".join(EXTRAS), is_oldest=True)
     tools = "pytest-asyncio", "pytest-timeout", "hypothesis", "opentelemetry-sdk", "pika", "pamqp", "cronsim"
-    install.add("--override", LOCK, *tools, "greenlet", "django-celery-beat")
+    install.add("--override", LOCK, *tools, "gevent", "django-celery-beat")
     of_grpcio = (f"grpcio-{each}>=1.62" for each in ("health-checking", "reflection", "status"))
     install.add_lowest(*PROJECT["dependencies"], *of_grpcio)
     return install
