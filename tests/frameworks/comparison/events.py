@@ -125,7 +125,9 @@ async def shutdown(fleet: Fleet) -> None:
     """A worker gets SIGTERM during a task that outlasts its timeouts for the broker, and its successor starts."""
     sender = await fleet.send()
     await fleet.start_workers()
-    await sender.run(f"collect(); send({fleet.long_task!r})")
+    await sender.run("collect()")
+    await fleet.wait_for_acks()  # A plain solo worker sends none during the long task, so those tasks would run again.
+    await sender.run(f"send({fleet.long_task!r})")
     await fleet.side.wait_for_notes(f"runs of {fleet.long_task}")
     if fleet.acks_at_start and fleet.side.is_plain:  # Celery 5.6 runs the task twice if it stops before that ack.
         await fleet.wait_for_acks()
