@@ -10,6 +10,7 @@ from typing import Any
 
 Json = dict[str, Any]
 COMMAND_S = 120.0
+STEP_S = 240.0  # It only ends a hang. While pods start on two busy cores, one reconcile can take half a minute.
 POLL_S = 1.0  # Most polls start kubectl, which takes a tenth of a second of CPU time from the cluster.
 OPERATOR = "sybline-operator"  # as the source of events
 ending = threading.Event()  # set: the run is being ended, and every wait fails

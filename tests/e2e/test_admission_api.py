@@ -6,7 +6,7 @@ from sybline_operator.cluster.idempotent_apply import try_write
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.names import Names
 from tests.e2e.api_server import cluster
-from tests.e2e.kube import wait_for
+from tests.e2e.kube import STEP_S, wait_for
 from tests.support.reconciling import IMAGE, settled, told
 
 pytestmark = pytest.mark.kubernetes
@@ -45,11 +45,13 @@ def test_cluster_passes_an_admission_policy_that_requires_labels(api: Kubernetes
     api.create({**about, "kind": "ValidatingAdmissionPolicy", "spec": spec})
     api.create({**about, "kind": "ValidatingAdmissionPolicyBinding", "spec": binding})
     try:
-        wait_for("the policy is enforced", is_enforced, deadline_s=60.0)
+        wait_for("the policy is enforced", is_enforced, deadline_s=STEP_S)
         api.apply(cluster(names, image=IMAGE, commonMetadata={"labels": {"team": "shop"}}, console={"enabled": True}))
         settled(api, names)
         assert told(api, names)["SpecValid"]["status"] == "True"
-        wait_for("4 pods", lambda: len(api.list("v1", "Pod", names.namespace, {"team": "shop"})) == 4, deadline_s=60.0)
+        wait_for(
+            "4 pods", lambda: len(api.list("v1", "Pod", names.namespace, {"team": "shop"})) == 4, deadline_s=STEP_S
+        )
     finally:
         for kind in ("ValidatingAdmissionPolicyBinding", "ValidatingAdmissionPolicy"):
             api.delete("admissionregistration.k8s.io/v1", kind, "", names.namespace)

@@ -14,7 +14,7 @@ from sybline_operator.manifests.network import CLOSED
 from sybline_operator.metrics import Metrics
 from sybline_operator.names import GROUP, KIND, VERSION, Names
 from tests.e2e.api_server import NOWHERE, cluster
-from tests.e2e.kube import Json, run, wait_for
+from tests.e2e.kube import STEP_S, Json, run, wait_for
 from tests.support.reconciling import IMAGE, NOW, reconcile_once, settled, told
 
 pytestmark = pytest.mark.kubernetes
@@ -181,14 +181,14 @@ def test_service_rejected_by_a_resource_quota_is_reported_and_the_statefulset_is
         found = api.get("v1", "ResourceQuota", names.namespace, "none")
         return found is not None and "hard" in found.get("status", {})
 
-    wait_for("the quota is in force", is_in_force, deadline_s=60.0)
+    wait_for("the quota is in force", is_in_force, deadline_s=STEP_S)
     api.apply(cluster(names, image=IMAGE, service={"type": "LoadBalancer"}))
 
     def is_made() -> bool:
         reconcile_once(api, names)
         return api.get("apps/v1", "StatefulSet", names.namespace, names.stateful_set) is not None
 
-    wait_for("the StatefulSet is made", is_made, deadline_s=60.0)
+    wait_for("the StatefulSet is made", is_made, deadline_s=STEP_S)
     found = told(api, names)["SpecValid"]
     assert (found["status"], found["reason"]) == ("False", "SpecRefused")
     assert "services.loadbalancers" in found["message"]
@@ -228,7 +228,7 @@ def test_delete_retention_policy_deletes_pvcs_with_the_cluster_but_not_with_the_
     assert disk() == before
     api.delete(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster)
     api.apply(body)
-    wait_for("the new cluster has a disk of its own", has_a_new_disk, deadline_s=60.0)
+    wait_for("the new cluster has a disk of its own", has_a_new_disk, deadline_s=STEP_S)
 
 
 def test_deleted_admin_secret_is_reported_and_not_regenerated(api: KubernetesApi, names: Names) -> None:
@@ -353,7 +353,7 @@ def test_status_is_updated_while_the_spec_is_invalid(api: KubernetesApi, names: 
     settled(api, names)
     workload = ("apps/v1", "StatefulSet", names.namespace, names.stateful_set)
     api.delete(*workload)
-    wait_for("its pods are gone", lambda: not api.list("v1", "Pod", names.namespace, names.selector), deadline_s=60.0)
+    wait_for("its pods are gone", lambda: not api.list("v1", "Pod", names.namespace, names.selector), deadline_s=STEP_S)
     reconcile_once(api, names)
     facts = told(api, names)
     assert (facts["Degraded"]["status"], facts["Degraded"]["reason"]) == ("True", "PodsMissing")
@@ -449,7 +449,7 @@ def test_operator_converges_despite_crashing_after_every_write(
             reconcile_once(api, names)
         return api.get("v1", "ConfigMap", names.namespace, names.seed_config_map) is not None
 
-    wait_for("the permission to found the cluster", is_permitted, deadline_s=60.0)
+    wait_for("the permission to found the cluster", is_permitted, deadline_s=STEP_S)
     with contextlib.suppress(SimulatedCrash):  # as its members would have reported
         api.patch_status(f"{GROUP}/{VERSION}", KIND, names.namespace, names.cluster, {"clusterUid": "77"})
-    wait_for("the permission is taken back", lambda: not is_permitted(), deadline_s=60.0)
+    wait_for("the permission is taken back", lambda: not is_permitted(), deadline_s=STEP_S)

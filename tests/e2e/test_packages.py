@@ -13,7 +13,7 @@ from sybline_operator.names import GROUP, KIND, VERSION, Names
 from sybline_operator.reconcile import Context, reconcile
 from tests.e2e import definitions, prometheus_operator
 from tests.e2e.api_server import cluster
-from tests.e2e.kube import Failed, Json, run, wait_for
+from tests.e2e.kube import STEP_S, Failed, Json, run, wait_for
 from tests.unit.operator.every_pod import CHART, HIGH_MINIMUM, LIMITS, LOW_RATIO, SMALL_DEFAULTS, build_pods
 from tests.unit.operator.forbidden import FORBIDDEN, Forbidden
 from tests.unit.operator.golden_objects import CHARTS, EXAMPLES, GOLDEN, ROOT, render, specs
@@ -271,7 +271,7 @@ def test_every_pod_is_admitted_under_a_quota_and_a_limit_range(
         api.create({**common, "kind": "LimitRange", "spec": {"limits": [item]}})
     api.create({**common, "kind": "ResourceQuota", "spec": {"hard": hard}})
     large = {"containers": [{"name": "large", "resources": {"limits": {"cpu": "10", "memory": "1Gi"}}}]}
-    wait_for("the quota is enforced", lambda: "exceeded quota" in find_rejection(large), deadline_s=60.0)
+    wait_for("the quota is enforced", lambda: "exceeded quota" in find_rejection(large), deadline_s=STEP_S)
     pods = build_pods(resources, *ranges)
     pods |= {f"{name} of the chart": pod for name, pod in build_pods(CHART | resources, *ranges).items()}
     pods["operator"] = render_spec("sybline-operator", "deployment", operator_values)["template"]["spec"]

@@ -3,7 +3,7 @@
 from sybline_operator.cluster.kubernetes_api import KubernetesApi
 from sybline_operator.names import GROUP, KIND, VERSION, Names
 from sybline_operator.reconcile import Context, reconcile
-from tests.e2e.kube import Json, wait_for
+from tests.e2e.kube import STEP_S, Json, wait_for
 
 IMAGE = "registry.invalid/sybline:none"
 NOW = "2026-01-01T00:00:00Z"
@@ -24,7 +24,7 @@ def settled(api: KubernetesApi, names: Names, *, pods: int = 3) -> None:
         rows = body["status"].get("members", [])
         return api.writes == before and len(rows) == pods and all(row["trouble"] for row in rows)
 
-    wait_for("a reconcile that writes nothing", is_quiet, deadline_s=60.0)
+    wait_for("a reconcile that writes nothing", is_quiet, deadline_s=STEP_S)
 
 
 def told(api: KubernetesApi, names: Names) -> dict[str, Json]:
