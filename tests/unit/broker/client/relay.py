@@ -33,7 +33,8 @@ class Relay:
         return broker
 
     async def start(self) -> None:
-        self._server = await asyncio.start_server(self._accept, *host_and_port(self.address))
+        self._server = await asyncio.start_server(self._accept, *host_and_port(self.address), start_serving=False)
+        await self._server.start_serving()
 
     async def stop(self) -> None:
         self._server.close()
@@ -42,6 +43,9 @@ class Relay:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if not self._server.is_serving():  # It was accepted just before `stop`.
+            writer.transport.abort()
+            return
         self.connections += 1
         task = asyncio.create_task(self._serve(reader, writer))
         self._tasks.add(task)
@@ -49,7 +53,10 @@ class Relay:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         member_reader, member_writer = await asyncio.open_connection(*host_and_port(self._member))
-        await asyncio.gather(self._copy(reader, member_writer), self._copy(member_reader, writer, is_response=True))
+        try:
+            await asyncio.gather(self._copy(reader, member_writer), self._copy(member_reader, writer, is_response=True))
+        finally:
+            member_writer.transport.abort()  # `stop` may cancel the copies before they begin.
 
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_response=False) -> None:
         try:
