@@ -177,11 +177,11 @@ def test_service_rejected_by_a_resource_quota_is_reported_and_the_statefulset_is
     where = {"name": "none", "namespace": names.namespace}
     api.create({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": where, "spec": quota})
 
-    def is_in_force() -> bool:
+    def is_enforced() -> bool:
         found = api.get("v1", "ResourceQuota", names.namespace, "none")
         return found is not None and "hard" in found.get("status", {})
 
-    wait_for("the quota is in force", is_in_force, deadline_s=STEP_S)
+    wait_for("the quota is enforced", is_enforced, deadline_s=STEP_S)
     api.apply(cluster(names, image=IMAGE, service={"type": "LoadBalancer"}))
 
     def is_made() -> bool:
