@@ -97,7 +97,8 @@ async def _clusters(
     arguments: argparse.Namespace, setup: Setup, sides: Sequence[str]
 ) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
     """Yield each protocol with new clusters of all sides, once for each series."""
-    python, cores = installing.install_member_python(tell), sorted(os.sched_getaffinity(0))
+    # A commit runs on this machine's Python. Another build of Python for this tree would distort the ratios.
+    python, cores = Path(sys.executable), sorted(os.sched_getaffinity(0))
     installing.install_python_clients(tell)
     from tests.bench.peers.sybline_amqp import SyblineAmqp
 
