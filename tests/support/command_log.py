@@ -748,6 +748,7 @@ class CommandLog:
                         CreateUser(caller, user, PASSWORD, roles=(role, new.name), new_role=new),
                         AssignRole(caller, user, new.name, new),
                         DeleteUser(caller, user, with_personal_roles=True),
+                        ReplaceRole(caller, "narrow", "{}", permissions, expected=permissions[:1]),
                     )
                 )
             return ChangeRoles(caller, user, (role,), (other,))

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import count
@@ -19,6 +20,7 @@ from sybline.v1 import admin_pb2, mq_pb2, vhosts_pb2
 
 _TAGS: Final = sorted({*MANAGEMENT_TAGS, IMPERSONATOR})
 _TYPO_SIMILARITY: Final = 0.8
+_GRANT_ATTEMPTS_MAX: Final = 100  # An attempt fails only if another change of the role has succeeded.
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,17 +39,28 @@ class UserChanges:
             return list(request.roles)
         if await self._find_user(request.username) is not None:
             raise self.refusal(f"user {request.username} exists; `sybline users allow` adds permissions")
-        role = await self._choose_role(pb.User(name=request.username), grants)
+        role = _with_grants(await self._choose_role(pb.User(name=request.username)), grants)
         request.roles.append(role.name)
         await self._assign_new_role("Accounts.CreateUser", request, role)
         return list(request.roles)
 
     async def allow(self, name: str, grants: Mapping[str, Any]) -> str:
         """Add grants to a user's personal role, and return the name of that role."""
+        for _ in range(_GRANT_ATTEMPTS_MAX):
+            try:
+                return await self._allow_once(name, grants)
+            except self.failure as error:
+                if _reason_of(error) not in ("ROLE_CHANGED", "ROLE_EXISTS"):
+                    raise
+        raise self.refusal(f"other calls keep changing the role of user {name}; try again")
+
+    async def _allow_once(self, name: str, grants: Mapping[str, Any]) -> str:
         user = await self._find_user(name) or pb.User(name=name)  # Members report a missing one.
-        role = await self._choose_role(user, grants)
-        if role.users:
-            await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights))
+        previous = await self._choose_role(user)
+        role = _with_grants(previous, grants)
+        if previous.users:
+            extension = pb.PutRoleRequest(name=role.name, rights=role.rights, previous=previous)
+            await self.call("Accounts.PutRole", extension)
         else:
             request = pb.AssignRoleRequest(username=name, role=role.name)
             await self._assign_new_role("Accounts.AssignRole", request, role)
@@ -90,8 +103,8 @@ class UserChanges:
         request = pb.ListRolesRequest(prefix=prefix)
         return (await list_all(self.call, "Accounts.ListRoles", request, pb.ListRolesResponse())).roles
 
-    async def _choose_role(self, user: pb.User, grants: Mapping[str, Any]) -> pb.Role:
-        """Return a user's personal role in this virtual host, with the grants added.
+    async def _choose_role(self, user: pb.User) -> pb.Role:
+        """Return a user's personal role in this virtual host, or an empty one with a free name.
 
         Roles are global, and a name proves nothing: the operator and the console of 0.11.0 have used `user.NAME` in any
         virtual host. So a role is extended only if this user has it here, and nobody has it elsewhere. Any other
@@ -105,13 +118,7 @@ class UserChanges:
             x for x in taken.values() if x.name in user.roles and x.users == 1 and not x.name[len(usual) :].strip("/")
         )
         free = (pb.Role(name=name) for slashes in count() if (name := usual + "/" * slashes) not in taken)
-        role = next(own, None) or next(free)
-        rights = {right.action: right for right in role.rights}
-        for action, entities in expand_grants(grants).items():
-            right = rights.setdefault(action, pb.Right(action=action))
-            right.allow.extend(entity for entity in entities if entity not in right.allow)
-        rights.setdefault(Action.CHANGE_PASSWORD, pb.Right(action=Action.CHANGE_PASSWORD, allow=["*"]))
-        return pb.Role(name=role.name, rights=rights.values(), users=role.users)
+        return next(own, None) or next(free)
 
     async def _assign_new_role(self, method: str, request: Any, role: pb.Role) -> None:
         """Make the call that creates and assigns a role.
@@ -122,17 +129,29 @@ class UserChanges:
         try:
             await self.call(method, request)
         except self.failure as error:
-            reason = read_reason(error) if isinstance(error, grpc.aio.AioRpcError) else getattr(error, "reason", "")
-            if reason != "ROLE_NOT_FOUND":
+            if _reason_of(error) != "ROLE_NOT_FOUND":
                 raise
             if {*getattr(request, "roles", ())} - {role.name, *(each.name for each in await self._list_roles(""))}:
                 raise  # Another role is mistyped.
         else:
             return
-        await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights))
+        await self.call("Accounts.PutRole", pb.PutRoleRequest(name=role.name, rights=role.rights, create_only=True))
         try:
             await self.call(method, request)
         except self.failure:
             with suppress(self.failure):  # Members reject this if the role was assigned after all.
                 await self.call("Accounts.DeleteRole", pb.DeleteRoleRequest(name=role.name))
             raise
+
+
+def _with_grants(role: pb.Role, grants: Mapping[str, Any]) -> pb.Role:
+    rights = {right.action: deepcopy(right) for right in role.rights}
+    for action, entities in expand_grants(grants).items():
+        right = rights.setdefault(action, pb.Right(action=action))
+        right.allow.extend(entity for entity in entities if entity not in right.allow)
+    rights.setdefault(Action.CHANGE_PASSWORD, pb.Right(action=Action.CHANGE_PASSWORD, allow=["*"]))
+    return pb.Role(name=role.name, rights=rights.values())
+
+
+def _reason_of(error: Exception) -> str:
+    return read_reason(error) if isinstance(error, grpc.aio.AioRpcError) else getattr(error, "reason", "")

@@ -98,7 +98,14 @@ class AccountOperations:
         await self._gate.execute(call, command)
 
     async def put_role(
-        self, call: Call, name: str, raw: str, permissions: tuple[Permission, ...], expressions: tuple[str, ...]
+        self,
+        call: Call,
+        name: str,
+        raw: str,
+        permissions: tuple[Permission, ...],
+        expressions: tuple[str, ...],
+        *,
+        expected: tuple[Permission, ...] | None = None,
     ) -> None:
         """Create or replace a role, whose document is `raw` (A-6)."""
         check_role_document(raw)
@@ -111,6 +118,7 @@ class AccountOperations:
             has_named_topology_permissions(permissions),
             expressions,
             has_mailbox_patterns(permissions),
+            expected,
         )
         await self._gate.execute(call, command)
 

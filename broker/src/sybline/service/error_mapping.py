@@ -453,6 +453,7 @@ _MAPPERS: Final[dict[Reason, _Mapper]] = {
         "NOT_FOUND", "user with name {1} does not have role {0} to be unassigned"
     ),
     Reason.ROLE_ASSIGNED: _template_mapper("FAILED_PRECONDITION", "role {0} is assigned to users"),
+    Reason.ROLE_CHANGED: _template_mapper("ABORTED", "another call has changed role {0}; try again"),
     Reason.ROLE_BUILT_IN: _template_mapper("FAILED_PRECONDITION", "role {0} is built in"),
     Reason.IDENTITY_BOUND: _template_mapper("FAILED_PRECONDITION", "{0} is bound to user {1} already"),
     Reason.OTHER_OWNER: _owner_conflict_error,

@@ -50,6 +50,7 @@ class Reason(StrEnum):
     ROLE_NOT_FOUND = "role_not_found"  # (role)
     ROLE_NOT_ASSIGNED = "role_not_assigned"  # (role; values: user)
     ROLE_ASSIGNED = "role_assigned"  # (role) cannot be deleted
+    ROLE_CHANGED = "role_changed"  # (role) its permissions are no longer the expected ones
     ROLE_BUILT_IN = "role_built_in"  # (role)
     # owners, from state version 3 on
     OTHER_OWNER = "other_owner"  # (queue or user; values: its owner, or "")

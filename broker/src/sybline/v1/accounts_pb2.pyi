@@ -465,16 +465,18 @@ class ListRolesResponse(_message.Message):
     def __init__(self, roles: _Optional[_Iterable[_Union[Role, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
 
 class PutRoleRequest(_message.Message):
-    __slots__ = ("name", "rights", "expressions", "create_only")
+    __slots__ = ("name", "rights", "expressions", "create_only", "previous")
     NAME_FIELD_NUMBER: _ClassVar[int]
     RIGHTS_FIELD_NUMBER: _ClassVar[int]
     EXPRESSIONS_FIELD_NUMBER: _ClassVar[int]
     CREATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_FIELD_NUMBER: _ClassVar[int]
     name: str
     rights: _containers.RepeatedCompositeFieldContainer[Right]
     expressions: _containers.RepeatedScalarFieldContainer[str]
     create_only: bool
-    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., expressions: _Optional[_Iterable[str]] = ..., create_only: _Optional[bool] = ...) -> None: ...
+    previous: Role
+    def __init__(self, name: _Optional[str] = ..., rights: _Optional[_Iterable[_Union[Right, _Mapping]]] = ..., expressions: _Optional[_Iterable[str]] = ..., create_only: _Optional[bool] = ..., previous: _Optional[_Union[Role, _Mapping]] = ...) -> None: ...
 
 class PutRoleResponse(_message.Message):
     __slots__ = ()

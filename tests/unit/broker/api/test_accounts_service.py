@@ -147,6 +147,20 @@ async def test_create_only_can_be_repeated_and_never_replaces_a_role(call: Call)
     assert [list(role.rights) for role in (await call("ListRoles", prefix="clerk")).roles] == [rights]
 
 
+async def test_put_role_with_the_previous_role_can_be_repeated_and_never_undoes_another_change(call: Call) -> None:
+    first, second, third = ([pb.Right(action="GetMessages", allow=[name])] for name in "abc")
+    with refused("ABORTED", "another call has changed role 'clerk'"):
+        await call("PutRole", name="clerk", rights=second, previous={"rights": first})
+    await call("PutRole", name="clerk", rights=first)
+    for _ in range(2):
+        await call("PutRole", name="clerk", rights=second, previous={"rights": first})
+    with refused("ABORTED", "another call has changed role 'clerk'"):
+        await call("PutRole", name="clerk", rights=third, previous={"rights": first})
+    with refused("INVALID_ARGUMENT", "previous exceeds a role's limit of 65536 bytes"):
+        await call("PutRole", name="clerk", rights=third, previous={"rights": [{"action": "x" * 65_536}]})
+    assert [list(role.rights) for role in (await call("ListRoles", prefix="clerk")).roles] == [second]
+
+
 async def test_check_access_explains_a_denial_and_needs_list_accounts_to_check_another_user(
     api: Api, client: Client, call: Call
 ) -> None:

@@ -1,8 +1,11 @@
 """A grant changes what one user may do in one virtual host, whoever has named the existing roles."""
 
+import asyncio
+
 import pytest
 
 from sybline.cli.commands import roles
+from sybline.console.user_changes import UserChanges
 from sybline.state_machine import commands as c
 from sybline.state_machine import versions
 from sybline.state_machine.permissions.questions import AccessQuery
@@ -48,6 +51,37 @@ async def test_create_keeps_a_role_that_someone_else_has_created_since_it_looked
     status, output = await typed("roles create clerk --allow PeekQueue:*")
     assert (status, "already exists" in output) == (1, True)
     assert [role.permissions for role in api.log.machine.roles() if role.name == "clerk"] == [READ_ALL]
+
+
+@pytest.mark.parametrize("has_role", [False, True])
+async def test_simultaneous_grants_to_one_user_all_apply(api, typed, has_role):
+    await typed("users create eve --without-password" + " --consumer q" * has_role)
+    keys = "abcdef"
+    results = await asyncio.gather(*(typed(f"users allow eve --producer {key}") for key in keys))
+    assert [status for status, _ in results] == [0] * len(keys)
+    assert [key for key in keys if not api.log.machine.vhost(0).may("eve", AccessQuery("SubmitMessage", key))] == []
+
+
+async def test_allow_does_not_bring_back_a_permission_that_was_revoked_since_it_looked(api, typed, monkeypatch):
+    await typed("users create eve --without-password --producer revoked")
+    list_roles = UserChanges._list_roles
+
+    async def list_and_revoke(self, prefix):
+        listed = await list_roles(self, prefix)
+        api.log.apply(c.ReplaceRole(api.admin, "user.eve", "{}", READ_ALL))
+        return listed
+
+    monkeypatch.setattr(UserChanges, "_list_roles", list_and_revoke)
+    assert (await typed("users allow eve --producer a"))[0] == 0
+    asked = (("SubmitMessage", "a"), ("SubmitMessage", "revoked"), ("GetMessages", "q"))
+    assert [api.log.machine.vhost(0).may("eve", AccessQuery(*each)) for each in asked] == [True, False, True]
+
+
+@AT_BOTH_VERSIONS
+async def test_allow_extends_the_role_that_a_user_has(api, typed):
+    await typed("users create eve --without-password --producer a")
+    assert await typed("users allow eve --producer b") == (0, "user eve has the permission through the role user.eve")
+    assert all(api.log.machine.vhost(0).may("eve", AccessQuery("SubmitMessage", key)) for key in "ab")
 
 
 @AT_BOTH_VERSIONS

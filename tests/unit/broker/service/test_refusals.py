@@ -163,6 +163,7 @@ EXPECTED: dict[Reason, tuple[str, tuple[str | int, ...], str, str]] = {
     Reason.ROLE_NOT_FOUND: ("r", (), "NOT_FOUND", "role with name 'r' does not exist"),
     Reason.ROLE_NOT_ASSIGNED: ("r", ("u",), "NOT_FOUND", "user with name 'u' does not have role 'r' to be unassigned"),
     Reason.ROLE_ASSIGNED: ("r", (), "FAILED_PRECONDITION", "role 'r' is assigned to users"),
+    Reason.ROLE_CHANGED: ("r", (), "ABORTED", "another call has changed role 'r'; try again"),
     Reason.ROLE_BUILT_IN: ("r", (), "FAILED_PRECONDITION", "role 'r' is built in"),
     Reason.OPTION_FIXED: (
         "q",

@@ -304,12 +304,21 @@ class AccountAdministration:
         if len(request.expressions) not in (0, 3):
             raise invalid("expressions", "expressions must be empty, or have three entries: configure, write and read")
         if not request.create_only:
-            await self._changes.put_role(call, document.name, raw, document.permissions, tuple(request.expressions))
+            expressions, expected = tuple(request.expressions), self._read_expected_permissions(request)
+            await self._changes.put_role(call, document.name, raw, document.permissions, expressions, expected=expected)
         elif request.expressions:
             raise invalid("expressions", "expressions must be empty with create_only")
         else:
             await self._changes.create_role(call, raw, document)
         return b""
+
+    def _read_expected_permissions(self, request: pb.PutRoleRequest) -> tuple[Permission, ...] | None:
+        if not request.HasField("previous") or self._machine().version < versions.PERSONAL_ROLES:
+            return None
+        rights = request.previous.rights
+        if sum(each.ByteSize() for each in rights) > limits.ROLE_DOCUMENT_BYTES_MAX:
+            raise invalid("previous", "previous exceeds a role's limit of {} bytes", limits.ROLE_DOCUMENT_BYTES_MAX)
+        return tuple(map(_permission_from_proto, rights))  # Parsing could normalize what an older release has stored.
 
     async def delete_role(self, call: Call, request: pb.DeleteRoleRequest) -> bytes:
         """Delete a role that no user has."""
@@ -394,7 +403,7 @@ class AccountAdministration:
 
 def parse_role_permissions(role: str, rights: Iterable[pb.Right]) -> tuple[str, RoleDocument]:
     """Validate a role's permissions, and return its role document both as JSON and parsed."""
-    permissions = [Permission(each.action, tuple(each.allow), tuple(each.deny)) for each in rights]
+    permissions = list(map(_permission_from_proto, rights))
     if unknown := [each.action for each in permissions if each.action not in _ACTIONS]:
         raise invalid("rights", "invalid field found: {}; `sybline roles --help` lists the actions", unknown[0])
     try:
@@ -403,6 +412,10 @@ def parse_role_permissions(role: str, rights: Iterable[pb.Right]) -> tuple[str, 
         return raw, parse_role_document(raw)
     except BadRoleDocument as error:
         raise invalid("rights", error.template, *error.values) from error
+
+
+def _permission_from_proto(right: pb.Right) -> Permission:
+    return Permission(right.action, tuple(right.allow), tuple(right.deny))
 
 
 def _permission_to_proto(permission: Permission) -> pb.Right:

@@ -293,6 +293,10 @@ def decide_replace_role(state: State, meta: Meta, command: ReplaceRole) -> Decis
     if rejected is not None:
         return rejected
     existing = state.accounts.role(command.name)
+    if command.expected is not None and (
+        existing is None or existing.permissions not in (command.expected, command.permissions)
+    ):
+        return Rejected(Reason.ROLE_CHANGED, command.name)
     if existing is None:
         return decide_create_role(state, meta, command)
     if existing.is_built_in:

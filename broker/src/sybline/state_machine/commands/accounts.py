@@ -108,8 +108,14 @@ class ReplaceRole(Command, frozen=True, tag=42):
     has_names: bool = False
     expressions: tuple[str, ...] = ()  # RabbitMQ's, if `permissions` are their translation. No rule reads them.
     has_mailboxes: bool = False
+    expected: tuple["Permission", ...] | None = None  # If set, only a role with these permissions is replaced.
     since = 2
-    fields_since: ClassVar = {"has_names": 3, "expressions": 4, "has_mailboxes": versions.MAILBOX_PATTERNS}
+    fields_since: ClassVar = {
+        "has_names": 3,
+        "expressions": 4,
+        "has_mailboxes": versions.MAILBOX_PATTERNS,
+        "expected": versions.PERSONAL_ROLES,
+    }
 
 
 class Permission(Stored, frozen=True):
